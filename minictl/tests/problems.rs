@@ -1,5 +1,4 @@
-//! Tests of `minictl problems`, which lists the failures that the cluster has diagnosed, against a fake API server. An
-//! "alarm target" is an alert receiver.
+//! Tests of `minictl problems`, which lists the failures that the cluster has diagnosed, against a fake API server.
 
 use std::io::{BufRead, BufReader};
 

@@ -1,5 +1,5 @@
-//! Tests of inspecting and undoing a guarded rollout (one that rolls back on failure; a "release" in the API), against
-//! a fake API server. Its *sources* are the ConfigMaps and Secrets that are versioned with the pod template.
+//! Tests of inspecting and undoing a guarded rollout (one that rolls back on failure), against a fake API server. Its
+//! *sources* are the ConfigMaps and Secrets that are versioned with the pod template.
 
 use minipod_client::fake::Fake;
 use minipod_proto::Kind;

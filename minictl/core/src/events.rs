@@ -1,8 +1,8 @@
 //! Reads the events about an object, for `describe` and `why`.
 
 use minipod_client::Query;
+use minipod_proto::Kind;
 use minipod_proto::v1::{Event, Object};
-use minipod_proto::{Kind, Resource};
 
 use crate::connection::Connection;
 use crate::error::CliError;

@@ -25,13 +25,15 @@ pub struct HttpResource {
     pub plural: String,
     /// The kind of its objects, such as `Deployment`.
     pub kind: String,
-    pub(crate) short_names: Vec<String>,
+    /// Its abbreviations, such as `deploy`.
+    pub short_names: Vec<String>,
     /// Whether its objects are in namespaces.
     pub is_namespaced: bool,
-    pub(crate) verbs: Vec<String>,
+    /// What clients can do with it, such as `list` and `patch`.
+    pub verbs: Vec<String>,
     /// Whether this is the preferred version of the resource: the first version in the server's list for the API group
     /// that has this resource.
-    pub(crate) is_preferred: bool,
+    pub is_preferred: bool,
 }
 
 /// Lists all resources that the server supports.

@@ -33,7 +33,7 @@ impl SelectArgs {
 
 /// The arguments that name or select objects.
 #[derive(Debug, Default, Args)]
-pub struct TargetArgs {
+pub(crate) struct TargetArgs {
     /// KIND, KIND NAME…, KIND/NAME…, or KIND,KIND.
     #[arg(required = true, value_name = "KIND [NAME]")]
     pub targets: Vec<String>,

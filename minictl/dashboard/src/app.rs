@@ -1,6 +1,5 @@
-//! Collects the data for the dashboard's view of one app (a top-level workload): its pods, deleted ("gone")
-//! pods, addresses, rollout, injected sidecars, PVCs and sleep setting (pausing or scaling to
-//! zero when idle).
+//! Collects the data for the dashboard's view of one app (a top-level workload): its pods, deleted pods, addresses,
+//! rollout, injected sidecars, PVCs and sleep setting (pausing or scaling to zero when idle).
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

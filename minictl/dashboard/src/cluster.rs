@@ -1,6 +1,5 @@
-//! Collects the data for the cluster overview of the dashboard: nodes, pods, problems (diagnosed failures,
-//! which can trigger alerts or "alarms"), and apps (top-level workloads, which may *sleep*, that is, pause or scale to
-//! zero when idle).
+//! Collects the data for the cluster overview of the dashboard: nodes, pods, problems, and apps (top-level workloads,
+//! which may *sleep*, that is, pause or scale to zero when idle).
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

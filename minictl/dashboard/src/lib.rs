@@ -14,6 +14,7 @@
 //! ```
 //!
 //! All tasks run on one thread, so they share their data without locks.
+#![forbid(unsafe_code)]
 
 mod access;
 mod addresses;
@@ -62,6 +63,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// How often minictl polls its terminal for input.
 const TERMINAL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The arguments of `minictl dashboard`.
 #[derive(Debug, Args)]
 pub struct DashboardArgs {
     /// Port to listen on at 127.0.0.1 [default: any free port].

@@ -1,4 +1,5 @@
-//! Collects the data for the dashboard's view of one pod, including its injected sidecars. The pod may be a deleted one whose logs its node retains (`RetainedPod`).
+//! Collects the data for the dashboard's view of one pod, including its injected sidecars. The pod may be a deleted one
+//! whose logs its node retains (`RetainedPod`).
 
 use std::rc::Rc;
 

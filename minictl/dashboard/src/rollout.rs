@@ -1,6 +1,5 @@
-//! Rollout details for the dashboard: the revisions that the pods of an app (a top-level workload) run,
-//! and the desired revision. A *guarded* rollout rolls back automatically if its new pods
-//! fail.
+//! Rollout details for the dashboard: the revisions that the pods of an app (a top-level workload) run, and the desired
+//! revision. A *guarded* rollout rolls back automatically if its new pods fail.
 
 use minictl_core::rollouts::view::guarded_rollout;
 use minictl_core::rollouts::view::progress::{self, UpdateProgress};

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use minictl_core::error::CliError;
-use minipod_client::ClientError;
 use minipod_dashboard_html::{Health, SiteList, SiteMinute, SiteRow, StateText, ViewPart};
 use minipod_proto::Kind;
 use minipod_proto::v1::{TrafficMinute, TrafficReport, TrafficRequest};

@@ -10,7 +10,7 @@ use minictl_core::console::collect_stderr;
 use minictl_core::error::CliError;
 use minictl_core::local_clusters::SitePorts;
 use minictl_core::view::age;
-use minipod_client::{Client, ClientError};
+use minipod_client::Client;
 use minipod_component_base::clock::boot_ms;
 use minipod_dashboard_html::{DataOutage, PageFrame, PageNotice, PageRoute, ProblemCount, StateText, ViewPart};
 use minipod_proto::v1::measured_claims::Claim as MeasuredClaim;

@@ -57,8 +57,7 @@ pub enum JsonFormat {
     Json,
 }
 
-// The `-o` flag of commands whose only alternative format is JSON. A doc comment would become their help text.
-/// The option `-o json`.
+/// The `-o` flag of commands whose only alternative format is JSON.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct JsonArgs {
     /// Output format [default: text].

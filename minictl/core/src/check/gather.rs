@@ -7,8 +7,8 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use minipod_client::{Client, ClientError, Query};
 use minipod_proto::node_loss::is_marked_silent;
-use minipod_proto::v1::{Node, NodeInspection, Object, Pod, ProblemList, StoredObject};
-use minipod_proto::{Kind, Resource, features};
+use minipod_proto::v1::{Node, NodeInspection, Object, Pod, StoredObject};
+use minipod_proto::{Kind, Resource};
 
 use super::cluster_state::{ClusterState, ListedRevisions, SourceError, StoreSnapshot};
 use super::finding::{LISTED_KINDS, Source};

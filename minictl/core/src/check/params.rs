@@ -11,7 +11,6 @@ use minipod_client::{Client, HttpRequest, Operation};
 use minipod_kube_schema::openapi::prefix;
 use minipod_proto::Kind;
 use minipod_proto::selector::LabelSelector;
-use minipod_proto::v1::Object;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -195,6 +194,7 @@ impl ParamRequirement {
 #[cfg(test)]
 mod tests {
     use minipod_proto::manifest;
+    use minipod_proto::v1::Object;
     use serde_json::json;
 
     use super::*;

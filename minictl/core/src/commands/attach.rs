@@ -15,7 +15,7 @@ pub struct AttachArgs {
     /// Pod name, or a workload or Service to pick a pod from, such as deploy/web.
     pub pod: String,
     #[command(flatten)]
-    pub choice: ContainerArgs,
+    pub(crate) choice: ContainerArgs,
     /// Pass stdin to the container. Requires stdin: true in its spec.
     #[arg(short = 'i', long)]
     pub stdin: bool,

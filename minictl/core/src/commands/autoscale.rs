@@ -15,7 +15,7 @@ use crate::targets::OneObjectArgs;
 #[derive(Debug, Args)]
 pub struct AutoscaleArgs {
     #[command(flatten)]
-    pub workload: OneObjectArgs,
+    pub(crate) workload: OneObjectArgs,
     /// Minimum number of replicas.
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub min: u32,

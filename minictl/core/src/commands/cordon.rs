@@ -16,7 +16,7 @@ use crate::view::text;
 pub struct NodesArgs {
     /// Node names.
     #[arg(required_unless_present = "selector")]
-    pub nodes: Vec<String>,
+    pub(crate) nodes: Vec<String>,
     /// Select nodes by label instead, such as pool=old.
     #[arg(short = 'l', long, value_name = "SELECTOR", conflicts_with = "nodes")]
     pub selector: Option<String>,

@@ -1,9 +1,6 @@
 //! `minictl events`: lists events. A shorthand for `get events`.
 
 use clap::Args;
-use minipod_client::Query;
-use minipod_proto::Kind;
-use minipod_proto::v1::{Event, Object};
 
 use super::get::{self, GetArgs};
 use crate::args::Format;

@@ -23,7 +23,7 @@ pub struct ExecArgs {
     #[arg(short, long = "filename", value_name = "FILE", conflicts_with = "pod")]
     pub file: Option<String>,
     #[command(flatten)]
-    pub choice: ContainerArgs,
+    pub(crate) choice: ContainerArgs,
     /// Pass stdin to the container.
     #[arg(short = 'i', long)]
     pub stdin: bool,

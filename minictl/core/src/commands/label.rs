@@ -24,7 +24,7 @@ pub struct LabelArgs {
     #[arg(required = true, value_name = "KIND [NAME] KEY=VALUE")]
     pub words: Vec<String>,
     #[command(flatten)]
-    pub select: SelectArgs,
+    pub(crate) select: SelectArgs,
     /// Select all resources of the given kind in the namespace.
     #[arg(long)]
     pub all: bool,

@@ -21,7 +21,7 @@ pub(crate) const SCALABLE: [Kind; 4] =
 #[derive(Debug, Args)]
 pub struct ScaleArgs {
     #[command(flatten)]
-    pub workload: OneObjectArgs,
+    pub(crate) workload: OneObjectArgs,
     /// Desired number of replicas.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
     pub replicas: i32,

@@ -92,7 +92,7 @@ pub async fn run(connection: &Connection, command: &TopCommand) -> Result<(), Cl
         let table = usage::table(&report, layout, options.sort_by);
         let mut shown = if table.is_empty() { String::new() } else { table.render(!options.no_headers) };
         if is_redrawn {
-            shown = fit_to_screen(&shown);
+            shown = terminal::fit_to_screen(&shown);
         }
 
         if !options.output.is_json() {

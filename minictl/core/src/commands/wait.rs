@@ -22,7 +22,7 @@ pub struct WaitArgs {
     #[arg(required = true, value_name = "KIND [NAME]")]
     pub targets: Vec<String>,
     #[command(flatten)]
-    pub select: SelectArgs,
+    pub(crate) select: SelectArgs,
     /// Select all resources of the given kind in the namespace.
     #[arg(long)]
     pub all: bool,

@@ -25,7 +25,7 @@ const MAX_CONCURRENT_WAKES: usize = 8;
 #[derive(Debug, Args)]
 pub struct WakeArgs {
     #[command(flatten)]
-    pub objects: TargetArgs,
+    pub(crate) objects: TargetArgs,
     /// Select all resources of the given kind.
     #[arg(long)]
     pub all: bool,

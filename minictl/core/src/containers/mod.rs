@@ -19,7 +19,7 @@ use crate::waiting;
 
 /// How a command chooses its container. These are the options of `exec` and `attach`.
 #[derive(Debug, Default, Args)]
-pub struct ContainerArgs {
+pub(crate) struct ContainerArgs {
     /// Container name [default: as with logs].
     #[arg(short, long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub container: String,

@@ -131,7 +131,6 @@ pub async fn run(connection: &Connection, args: &CheckArgs) -> Result<(), CliErr
             }
 
             checked.insert(object.key());
-            ingress::mark_as_written(&mut object);
             if let Some((meta, old)) = object.meta_mut().zip(slot.as_ref()) {
                 meta.creation_timestamp = old.meta().creation_timestamp;
             }

@@ -4,7 +4,6 @@ use std::net::IpAddr;
 
 use minipod_proto::names;
 
-use crate::error::CliError;
 use crate::local_clusters::SitePorts;
 
 /// An Ingress, Gateway or route that the gateway (the built-in ingress proxy) serves.

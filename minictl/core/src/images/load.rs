@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use clap::Args;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
-use minipod_client::{Client, ClientError};
+use minipod_client::Client;
 use minipod_cluster_images::BLOB_FRAME_BYTES;
 use minipod_proto::v1::image_load_summary::PerNode;
 use minipod_proto::v1::{ClusterImageLoadStart, ClusterImageLoadSummary, ImageLoadStart, ImageLoadSummary};
@@ -204,7 +204,7 @@ async fn load_for_cluster(
 
 /// Loads an archive directly into nodes, without storing cluster replicas. If `progress` is true, shows the progress on
 /// a terminal.
-pub(crate) async fn load(
+pub async fn load(
     client: &Client,
     file: &Path,
     start: ImageLoadStart,

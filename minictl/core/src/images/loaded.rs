@@ -69,8 +69,9 @@ pub(crate) async fn explain_waits(client: &Client, pods: &[Pod]) -> Vec<String> 
     if pods.iter().all(|pod| view::failed_pulls(pod).is_empty()) {
         return Vec::new();
     }
-    let kept = visible(client).await;
-    let lines = BTreeSet::from_iter(pods.iter().flat_map(|pod| view::waits(pod, &kept)));
+    let (kept, nodes) = tokio::join!(visible(client), nodes(client));
+    let node_of = |pod: &Pod| nodes.iter().find(|node| Some(node.name()) == pod.node_name());
+    let lines = BTreeSet::from_iter(pods.iter().flat_map(|pod| view::waits(pod, node_of(pod), &kept)));
     Vec::from_iter(lines)
 }
 

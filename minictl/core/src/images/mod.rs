@@ -2,7 +2,7 @@
 
 mod archive;
 mod list;
-pub mod load;
+mod load;
 pub mod loaded;
 mod pull;
 mod references;
@@ -12,8 +12,7 @@ mod table;
 pub mod view;
 
 pub use archive::ArchiveSource;
-pub(crate) use load::load;
-pub use load::{LoadedImages, load_on_demand};
+pub use load::{LoadedImages, load, load_on_demand};
 
 pub use loaded::cluster_id_of;
 

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use minipod_client::{Client, ClientError, Query};
 use minipod_proto::Resource;
 use minipod_proto::publishing::{self, SITE_LABEL};
-use minipod_proto::v1::{ConfigMap, ListOpenPortsRequest, Node};
+use minipod_proto::v1::{ConfigMap, Node};
 use minipod_routing::NAMESPACE;
 use minipod_routing::pool::{self, Pool};
 use minipod_routing::table::Range;

@@ -1,7 +1,7 @@
 //! `minictl network ports`: lists the ports that the cluster opens on its machines.
 
 use clap::Args;
-use minipod_client::{Client, ClientError};
+use minipod_client::Client;
 use minipod_proto::v1::ListOpenPortsRequest;
 
 use crate::args::JsonArgs;

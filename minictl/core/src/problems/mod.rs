@@ -9,7 +9,6 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use minipod_client::ClientError;
 use minipod_proto::manifest;
 use minipod_proto::v1::ProblemList;
 
@@ -93,7 +92,7 @@ async fn watch(
     let mut shown = None;
     let mut is_answering = true;
     loop {
-        let content = Some(ProblemList { now: None, ..list.clone() });
+        let content = Some(ProblemList { now: None, early_reports: Vec::new(), ..list.clone() });
         if is_redrawn {
             print(&fit_to_screen(&render(&list, namespace, &LogLines::new())))?;
         } else if content != shown {

@@ -1,5 +1,5 @@
-//! `minictl rollout status`: shows the progress of a rollout until it finishes. A *guarded* rollout (a "release" in the
-//! API) rolls back automatically if its new pods fail.
+//! `minictl rollout status`: shows the progress of a rollout until it finishes. A *guarded* rollout rolls back
+//! automatically if its new pods fail.
 
 use std::io::{IsTerminal, stdout};
 use std::time::Duration;

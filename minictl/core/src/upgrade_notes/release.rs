@@ -24,8 +24,8 @@ impl Release {
         let numbers: Vec<u64> = parts.take(3).map_while(|number| number.parse().ok()).collect();
 
         match numbers[..] {
-            [0, 1, 3..] => Release::V013,
-            [0, 2.., _] | [1.., _, _] => Release::Current,
+            [major, minor, _] if (major, minor) >= (0, 2) => Release::Current,
+            [0, 1, patch] if patch >= 3 => Release::V013,
             _ => Release::Unsupported,
         }
     }

@@ -69,7 +69,7 @@ pub(crate) fn handover(pod: &Pod, sidecar: &PodSidecar) -> Option<String> {
 
 #[cfg(test)]
 pub(crate) mod fixture {
-    use minipod_proto::v1::{PodSidecarStatus, Time};
+    use minipod_proto::v1::PodSidecarStatus;
     use serde_json::json;
 
     use super::*;

@@ -1,5 +1,4 @@
-//! `minictl volume orphans` and `remove-orphan`: list and delete volume data on the nodes that no PersistentVolumeClaim
-//! (PVC) owns.
+//! `minictl volume orphans` and `remove-orphan`: list and delete volume data on the nodes that no PVC owns.
 
 use std::io::IsTerminal;
 

@@ -19,7 +19,7 @@ use crate::error::CliError;
 use crate::gateway::sites;
 use crate::local_clusters::SitePorts;
 use crate::network;
-use crate::network::view::{NetworkReports, Severity, fixture};
+use crate::network::view::{NetworkReports, Severity};
 use crate::why::view::problems::subject;
 use crate::why::view::report::WhyReport;
 
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn only_a_broken_path_is_a_step() {
-        let steps = network_steps(&fixture::nodes("a On !b c@hub; b On; c On; hub On"));
+        let steps = network_steps(&network::view::fixture::nodes("a On !b c@hub; b On; c On; hub On"));
         let steps: Vec<String> = steps.iter().map(shown).collect();
         assert!(steps.len() == 1 && steps[0].starts_with("note: node a has no working path to node b"), "{steps:?}");
     }

@@ -1,8 +1,7 @@
 //! The dashboard view of an app, which is a workload that no other workload owns.
 //!
-//! Among its sections, "Sleep" shows whether the app is paused
-//! or scaled to zero when idle, "Data" its PersistentVolumeClaims (`claims`), and "Recovery" what would remain of it
-//! after the loss of a machine.
+//! Among its sections, "Sleep" shows whether the app is paused or scaled to zero when idle, "Data" its PVCs, and
+//! "Recovery" what would remain of it after the loss of a machine.
 
 use maud::{Html, html};
 

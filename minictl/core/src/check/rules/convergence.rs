@@ -4,7 +4,7 @@
 use minipod_proto::injected_sidecars::Role;
 use minipod_proto::node_loss::is_marked_silent;
 use minipod_proto::v1::{Node, Pod, PodSidecar};
-use minipod_proto::{Resource, defaults, features};
+use minipod_proto::{Resource, defaults};
 
 use crate::check::cluster_state::StoreSnapshot;
 use crate::check::finding::Confirmation::{Lasting, Twice};

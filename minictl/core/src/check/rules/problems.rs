@@ -38,7 +38,8 @@ pub(super) fn evaluate(cluster_state: &ClusterState, out: &mut Evaluation) {
 /// The critical problems come first, and silenced ones last.
 fn warnings(list: &ProblemList) -> Vec<String> {
     let pending_ids = BTreeSet::from_iter(list.pending.iter().map(|problem| &problem.id));
-    let mut problems = Vec::from_iter(list.problems.iter().chain(&list.pending));
+    let early_reports = list.early_reports.iter().filter(|problem| !pending_ids.contains(&problem.id));
+    let mut problems = Vec::from_iter(list.problems.iter().chain(&list.pending).chain(early_reports));
     problems.sort_by_key(|problem| (problem.silence.is_some(), problem.severity != "critical"));
     problems.into_iter().map(|problem| warning(problem, pending_ids.contains(&problem.id))).collect()
 }
@@ -76,7 +77,12 @@ mod tests {
             ..Problem::default()
         };
         let problems = vec![Problem { silence: Some(Default::default()), ..problem("a") }];
-        let list = ProblemList { problems, pending: vec![problem("b")], ..Default::default() };
+        let list = ProblemList {
+            problems,
+            pending: vec![problem("b")],
+            early_reports: vec![problem("b")],
+            ..Default::default()
+        };
         let wanted = ["node b: it is off (pending). See: why", "node a: it is off (silenced). See: why"];
         assert_eq!(evaluated(Ok(list)).warnings, wanted);
     }
@@ -91,15 +97,21 @@ mod tests {
             command: "minictl why".into(),
             ..Problem::default()
         };
+        let early_reports = vec![problem.clone()];
         let critical = Problem { severity: "critical".into(), ..problem.clone() };
-        let mixed = evaluated(Ok(ProblemList { problems: vec![problem.clone(), critical], ..Default::default() }));
+        let mixed = evaluated(Ok(ProblemList {
+            problems: early_reports.clone(),
+            early_reports: vec![critical],
+            ..Default::default()
+        }));
         assert!(mixed.warnings[0].starts_with("CRITICAL deployment shop/web: "), "{mixed:?}");
 
         let list =
             ProblemList { problems: vec![problem], left_out: 7, doubts: vec!["young".into()], ..Default::default() };
         let out = evaluated(Ok(list));
         assert_eq!(out.warnings[0], "deployment shop/web: it cannot wake. See: minictl why");
-        assert!(out.warnings[1].contains("7 more") && out.notes[0].ends_with(": young"), "{out:?}");
+        assert!(out.warnings[1].contains("7 more") && out.notes[0].ends_with(": early_reports"), "{out:?}");
+        assert_eq!(evaluated(Ok(ProblemList { early_reports, ..Default::default() })).warnings, out.warnings[..1]);
         assert!(evaluated(Ok(ProblemList::default())).warnings.is_empty());
 
         let out = evaluated(Err(SourceError { reason: "denied".into(), is_transient: false }));

@@ -50,7 +50,7 @@ pub struct CreateArgs {
     #[arg(short, long, global = true, value_enum)]
     pub output: Option<SimpleFormat>,
     #[command(subcommand)]
-    pub new: Option<CreateCommand>,
+    pub(crate) new: Option<CreateCommand>,
 }
 
 impl CreateArgs {
@@ -63,7 +63,7 @@ impl CreateArgs {
 
 /// The `create` subcommands, which need no manifest.
 #[derive(Debug, Subcommand)]
-pub enum CreateCommand {
+pub(crate) enum CreateCommand {
     /// Create a Deployment.
     #[command(visible_alias = "deploy")]
     Deployment(DeploymentArgs),

@@ -43,7 +43,7 @@ pub struct DebugArgs {
     pub container: String,
     /// Share the process namespace of this container.
     #[arg(long, value_name = "CONTAINER", default_value = "", hide_default_value = true)]
-    pub target: String,
+    pub(crate) target: String,
     /// Attach and pass stdin to the container.
     #[arg(short = 'i', long)]
     pub stdin: bool,
@@ -66,7 +66,7 @@ pub struct DebugArgs {
     #[arg(last = true, value_name = "COMMAND")]
     pub command: Vec<String>,
     #[command(flatten)]
-    pub keep: KeepArgs,
+    pub(crate) keep: KeepArgs,
 }
 
 /// Parts of the pod that a copy keeps or leaves out.

@@ -34,7 +34,7 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Default, Args)]
 pub struct DrainArgs {
     #[command(flatten)]
-    pub nodes: NodesArgs,
+    pub(crate) nodes: NodesArgs,
     /// Evict only pods that match this label selector, such as app=web.
     #[arg(long, value_name = "SELECTOR", default_value = "", hide_default_value = true)]
     pub pod_selector: String,

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minipod_client::{ClientError, Query};
 use minipod_proto::data_kinds::{MoveSpec, Phase};
 use minipod_proto::v1::{Node, ObjectMeta, PersistentVolumeClaim, Pod};
-use minipod_proto::{Kind, Resource, claims, features, node_loss};
+use minipod_proto::{Kind, Resource, claims, node_loss};
 use minipod_volume_binding::anchor::HostPathAnchor;
 use minipod_volume_binding::host_claims::HostClaim;
 

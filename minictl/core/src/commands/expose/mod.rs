@@ -23,7 +23,7 @@ use ingress::Routes;
 #[derive(Debug, Args)]
 pub struct ExposeArgs {
     #[command(flatten)]
-    pub workload: OneObjectArgs,
+    pub(crate) workload: OneObjectArgs,
     /// Also create an Ingress that routes this hostname to the Service, with HTTPS. Can be repeated.
     #[arg(long = "host", value_name = "HOST", value_parser = sites::host)]
     pub hosts: Vec<String>,

@@ -12,7 +12,7 @@ use crate::view::columns::Columns;
 #[derive(Debug, Default, Args)]
 pub struct GetArgs {
     #[command(flatten)]
-    pub target: TargetArgs,
+    pub(crate) target: TargetArgs,
     /// Output format: wide, json, yaml, name, jsonpath=TEMPLATE or custom-columns=TITLE:PATH,… [default: a table].
     #[arg(short, long, value_name = "FORMAT")]
     pub output: Option<Format>,

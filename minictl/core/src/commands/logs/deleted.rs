@@ -3,7 +3,6 @@
 
 use std::io::IsTerminal;
 
-use minipod_client::ClientError;
 use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::{FindRetainedPodsRequest, RetainedPod, RetainedPodList, Time};
 use minipod_proto::{Kind, retained_logs, templates};

@@ -117,7 +117,7 @@ pub(crate) fn failed_pulls(pod: &Pod) -> Vec<(&str, &str)> {
 }
 
 /// One message for each cluster image that a pod is waiting for.
-pub(crate) fn waits(pod: &Pod, images: &[ClusterImage]) -> Vec<String> {
+pub(crate) fn waits(pod: &Pod, node: Option<&Node>, images: &[ClusterImage]) -> Vec<String> {
     let explain = |(reference, policy): (&str, &str)| {
         let image = images.iter().find(|image| !image.named_by(reference).is_empty())?;
         let belongs = format!("image {} belongs to the cluster", image.spec.image);
@@ -169,7 +169,7 @@ pub(crate) fn last_copies(images: &[ClusterImage], leaving: &[String], nodes: &[
 #[cfg(test)]
 mod tests {
     use minipod_proto::v1::{Condition, Object, Time};
-    use minipod_proto::{Kind, features, manifest};
+    use minipod_proto::{Kind, manifest};
 
     use super::*;
 
@@ -240,7 +240,7 @@ mod tests {
                  status: {{containerStatuses: [{{name: app, state: {{waiting: {{reason: {reason}}}}}}}]}}}}"
             );
             let pod = Object::from_json(Kind::Pod, manifest::parse_value(&text).expect("YAML")).expect("an object");
-            assert_says(waits(pod.as_pod().expect("a pod"), &[image("a", lack)]).pop(), want);
+            assert_says(waits(pod.as_pod().expect("a pod"), Some(&node("b")), &[image("a", lack)]).pop(), want);
         }
     }
 

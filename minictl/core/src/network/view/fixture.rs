@@ -1,9 +1,9 @@
 //! Test fixture that builds Nodes, with their reports on the node-to-node network, from a short notation.
 
+use minipod_proto::Resource;
 use minipod_proto::encryption::{DEFAULT_PORT, NETWORK_UNAVAILABLE};
 use minipod_proto::v1::node_path::State;
 use minipod_proto::v1::{EncryptionStage, Node, NodeAddress, NodeNetwork, NodePath, Time};
-use minipod_proto::{Resource, features};
 
 /// Nodes are separated by `;`. Each has its name, its stage of enabling WireGuard encryption, `agentless` or
 /// `unreported`, and any of these words:

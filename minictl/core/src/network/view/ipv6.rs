@@ -1,12 +1,12 @@
 //! The lines of `minictl network status` about the outgoing IPv6 connections of pods.
 
+use minipod_proto::Resource;
 use minipod_proto::encryption::is_absent;
 use minipod_proto::ipv6_egress::{Ipv6Egress, NAMESPACE};
 use minipod_proto::problem::Problem;
 use minipod_proto::v1::Node;
-use minipod_proto::{Resource, features};
 
-use super::{has_ipv6_address, listed};
+use super::listed;
 use crate::view::text;
 
 /// The cluster's setting, or why the stored one is invalid.

@@ -207,11 +207,11 @@ pub(crate) fn node_line(node: &Node) -> String {
 }
 
 #[cfg(test)]
-pub mod tests {
+pub(crate) mod tests {
     use minipod_proto::v1::{NodeAddress, NodeNetwork};
     use minipod_proto::{Kind, manifest};
 
-    use crate::view::*;
+    use super::*;
 
     /// `addresses` begins with the InternalIP, and `labels` are `KEY=VALUE` words.
     pub fn node(name: &str, addresses: &str, labels: &str) -> Node {

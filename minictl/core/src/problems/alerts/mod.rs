@@ -5,7 +5,7 @@ mod add;
 mod json;
 
 use clap::Subcommand;
-use minipod_client::{ClientError, Query};
+use minipod_client::Query;
 use minipod_proto::alerts::{
     AlarmTarget, AlertFormat, CA_KEY, DEFAULT_HEARTBEAT_SECONDS, MinSeverity, TOKEN_KEY, URL_KEY,
 };
@@ -150,7 +150,7 @@ fn accepted_response(request: &AlertTestRequest, result: &AlertTestResult) -> Re
 }
 
 fn open_problems(target: &AlarmTarget) -> usize {
-    let open = target.status.alarms.iter().filter(|alert| alert.ended_at.is_none() && alarm.severity != "info");
+    let open = target.status.alarms.iter().filter(|alert| alert.ended_at.is_none() && alert.severity != "info");
     open.map(|alert| alert.further.len().max(1)).sum()
 }
 

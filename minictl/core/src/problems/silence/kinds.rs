@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn each_documented_problem_kind_has_its_objects() {
-        let reference = include_str!("../../../../docs/reference/problems.md");
+        let reference = include_str!("../../../../../docs/reference/problems.md");
         let tables = reference.split("\n\n").filter(|paragraph| paragraph.starts_with("| Kind |"));
         let cells = tables.flat_map(|table| table.lines().skip(2)).filter_map(|row| row.split('|').nth(1));
         let names = Vec::from_iter(cells.flat_map(|cell| cell.split(',')).map(|name| name.trim_matches([' ', '`'])));

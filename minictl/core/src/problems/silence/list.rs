@@ -1,7 +1,7 @@
 //! `minictl silence list`.
 
 use clap::Args;
-use minipod_client::{ClientError, HttpRequest, Query};
+use minipod_client::{ClientError, HttpRequest};
 use minipod_kube_schema::elements;
 use minipod_proto::Kind;
 use minipod_proto::silences::{HOLDER_KINDS, Silence, SilenceScope, SilenceState, parse_key};

@@ -7,7 +7,6 @@ mod list;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use minipod_client::ClientError;
 use minipod_proto::silences::{ALL_KINDS, Silence};
 use minipod_proto::v1::Time;
 

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use minipod_client::{ClientError, VolumeTransfer};
+use minipod_client::VolumeTransfer;
 use minipod_component_base::blocking_pipe::{Reader, Writer};
 use minipod_proto::v1::volume_transfer_frame::Frame;
 use minipod_proto::v1::{VolumeTransferFrame, VolumeTransferReady, VolumeTransferResult, VolumeTransferStart};

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use minipod_proto::data_kinds::scope_option;
 use minipod_proto::v1::recovery_copy::Kind as CopyKind;
 use minipod_proto::v1::recovery_gap::Effect;
 use minipod_proto::v1::recovery_part::Kind as PartKind;
-use minipod_proto::v1::{AppRecovery, RecoveryCopy, RecoveryGap, RecoveryPart, RecoveryPassword, Time};
+use minipod_proto::v1::{AppRecovery, ObjectMeta, RecoveryCopy, RecoveryGap, RecoveryPart, RecoveryPassword, Time};
 
 use crate::view::table::Table;
 use crate::view::{age, text};

@@ -122,7 +122,7 @@ mod tests {
     fn the_time_of_a_move_is_the_later_of_lease_and_toleration() {
         let time = |seconds| Time::from_unix(seconds, 0);
         let mut node = Node::default();
-        node.status_mut().declared_features.push(node_loss::DEADLINES.into());
+        node.status_mut().levels = Some(Default::default());
         node_loss::set_unreachable(&mut node, time(100));
         for (toleration_seconds, now, want) in [
             (Some(0), 102, "another node in about 10 s,"),

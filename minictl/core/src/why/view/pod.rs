@@ -3,14 +3,14 @@
 
 use std::fmt::Write as _;
 
-use minipod_diagnosis::{Cause, Context, Diagnosis, Exit, State, diagnose, last_crash};
+use minipod_diagnosis::{Context, Diagnosis, diagnose, last_crash};
 use minipod_proto::encryption::NETWORK_UNAVAILABLE;
 use minipod_proto::sleep::POD_CONDITION;
 use minipod_proto::v1::{ContainerStatus, Event, Node, NodeCondition, Pod, PodSidecar, Time};
 use minipod_proto::{Resource, resize, unwritable};
 
 use super::sleep;
-use crate::container_states::{status_of, statuses};
+use crate::container_states::statuses;
 use crate::view::pod_status::summary;
 use crate::view::{age, columns, injected_sidecars, text};
 
@@ -283,7 +283,7 @@ mod tests {
         );
     }
 
-    const CASES: &str = include_str!("../../testdata/why.txt");
+    const CASES: &str = include_str!("../../../testdata/why.txt");
 
     #[test]
     fn why_explains_each_pod_reason() {

@@ -115,8 +115,10 @@ impl ProblemScope {
         is_nearby && self.dependencies.contains(&(problem.object_kind.clone(), problem.name.clone()))
     }
 
-    /// Keeps the problems in this scope, each once.
+    /// Keeps the problems in this scope, each once. Early reports become pending problems.
     pub fn select(&self, mut list: ProblemList) -> ProblemList {
+        list.pending.append(&mut list.early_reports);
+
         let mut seen = BTreeSet::new();
         for problems in [&mut list.problems, &mut list.pending] {
             problems.retain(|problem| self.includes(problem) && seen.insert(problem.id.clone()));
@@ -181,10 +183,11 @@ mod tests {
     }
 
     #[test]
-    fn no_problem_appears_twice() {
+    fn early_reports_are_pending_and_no_problem_appears_twice() {
         let list = ProblemList {
             problems: vec![problem("Pod/shop/a")],
-            pending: ["Pod/shop/a", "Pod/shop/b", "Pod/shop/c"].map(problem).into(),
+            pending: vec![problem("Pod/shop/b")],
+            early_reports: ["Pod/shop/a", "Pod/shop/b", "Pod/shop/c"].map(problem).into(),
             ..ProblemList::default()
         };
 

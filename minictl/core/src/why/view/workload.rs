@@ -200,7 +200,7 @@ fn allows_no_client(service: &Object) -> bool {
     let is_ours = content.value.spec.load_balancer_class.is_none() && service_traffic::other_proxy(meta).is_none();
     let is_ipv4 = |range: &&str| service_traffic::is_range(range) && !range.contains(':');
     let ranges = service_traffic::source_ranges(meta, &content);
-    is_ours && service_traffic::has_traffic_marker(meta) && ranges.is_some_and(|ranges| !ranges.iter().any(is_ipv4))
+    is_ours && ranges.is_some_and(|ranges| !ranges.iter().any(is_ipv4))
 }
 
 #[cfg(test)]
@@ -258,24 +258,22 @@ mod tests {
 
     #[test]
     fn source_ranges_that_allow_no_client_are_named() {
-        let mark = format!("{}: 'true'", service_traffic::TRAFFIC_MARKER);
-        let marked = format!("annotations: {{{mark}}}");
-        let annotated = format!("annotations: {{{mark}, {}: '2001:db8::/32'}}", service_traffic::SOURCE_RANGES);
-        let of_other_proxy = format!("{marked}, labels: {{service.kubernetes.io/service-proxy-name: other}}");
+        let plain = "annotations: {}";
+        let annotated = format!("annotations: {{{}: '2001:db8::/32'}}", service_traffic::SOURCE_RANGES);
+        let of_other_proxy = "labels: {service.kubernetes.io/service-proxy-name: other}";
         let only_ipv6 = "loadBalancerSourceRanges: ['2001:db8::/32']";
         let with_class = format!("{only_ipv6}, loadBalancerClass: example.org/other");
 
         for (meta, spec, is_named) in [
-            (marked.as_str(), only_ipv6, true),
-            (&marked, "loadBalancerSourceRanges: [wrong, '::/0']", true),
-            (&marked, "loadBalancerSourceRanges: 192.0.2.0/24", true),
+            (plain, only_ipv6, true),
+            (plain, "loadBalancerSourceRanges: [wrong, '::/0']", true),
+            (plain, "loadBalancerSourceRanges: 192.0.2.0/24", true),
             (&annotated, "ports: []", true),
             (&annotated, "loadBalancerSourceRanges: [192.0.2.0/24]", false),
-            (&marked, "loadBalancerSourceRanges: [wrong, '2001:db8::/32', ' 192.0.2.7/24']", false),
-            (&marked, "ports: []", false),
-            (&marked, &with_class, false),
-            (&of_other_proxy, only_ipv6, false),
-            ("annotations: {}", only_ipv6, false),
+            (plain, "loadBalancerSourceRanges: [wrong, '2001:db8::/32', ' 192.0.2.7/24']", false),
+            (plain, "ports: []", false),
+            (plain, &with_class, false),
+            (of_other_proxy, only_ipv6, false),
         ] {
             let text =
                 format!("{{kind: Service, metadata: {{name: b, {meta}}}, spec: {{type: LoadBalancer, {spec}}}}}");

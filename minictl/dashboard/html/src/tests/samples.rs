@@ -1,7 +1,7 @@
 //! Sample dashboard views of fictional clusters, for tests and design previews.
 //!
-//! In the data, an app is a top-level workload, and
-//! `sleep` means pausing or scaling to zero when idle. A standby copy is a volume replica on a second node.
+//! In the data, an app is a top-level workload, and `sleep` means pausing or scaling to zero when idle. A standby copy
+//! is a volume replica on a second node.
 
 use crate::Health::{Asleep, Changing, Done, Failing, Good, Neutral, Warning};
 use crate::ViewPart::Shown;

@@ -1,6 +1,5 @@
 //! Tests of the `minictl check` rules for pods with an injected sidecar (`PodSidecar`).
 
-use minipod_proto::features;
 use minipod_proto::injected_sidecars::{self, Role};
 
 use super::*;

@@ -500,7 +500,7 @@ mod tests {
 
     use super::*;
 
-    const CASES: &str = include_str!("../../../testdata/describe.txt");
+    const CASES: &str = include_str!("../../../../testdata/describe.txt");
 
     #[test]
     fn the_pages() {

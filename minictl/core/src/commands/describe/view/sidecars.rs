@@ -1,5 +1,5 @@
-//! The `minictl describe` output for a Sidecar or ClusterSidecar: the container that it injects into pods (the
-//! "helper"), how one version replaces another (the "handover"), and its rollout (the "release").
+//! The `minictl describe` output for a Sidecar or ClusterSidecar: the container that it injects into pods, how one
+//! version replaces another (the "handover"), and its rollout.
 
 use minipod_proto::sidecars::{Rollout, Sidecar, Status, Template};
 use minipod_proto::v1::{Event, Time};

@@ -14,6 +14,7 @@ use self::reasons::Effect;
 use super::progress::UpdateProgress;
 use crate::view::age;
 use crate::view::table::Table;
+use crate::view::text::in_namespace;
 
 /// The arguments that identify the object in a command, such as `sidecar/logs -n shop`.
 pub fn argument(sidecar: &Sidecar) -> String {
