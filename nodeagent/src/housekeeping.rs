@@ -5,8 +5,8 @@
 //! inodes and process ids. A signal below its threshold puts the node "under pressure", which a condition in the node's
 //! status shows. The modules [`disk_limits`] and [`eviction`] only decide; this task sets the conditions, removes the
 //! logs retained from deleted pods, deleted volumes and unused images, and evicts pods. To evict a pod, this task asks
-//! the pod's worker task to terminate it. [`crate::node::admission`] decides whether a node under pressure accepts a new
-//! pod.
+//! the pod's worker task to terminate it. [`crate::node::admission`] decides whether a node under pressure accepts a
+//! new pod.
 //!
 //! Each round also follows the node's capacity, and adjusts the [limits on all pods](crate::node::allocatable).
 

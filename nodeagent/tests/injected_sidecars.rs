@@ -1,5 +1,5 @@
-//! Tests updating an injected sidecar (`PodSidecar`, a container that a Sidecar object adds) in a running pod, including
-//! when the agent crashes before and after each step of the handover between versions.
+//! Tests updating an injected sidecar (`PodSidecar`, a container that a Sidecar object adds) in a running pod,
+//! including when the agent crashes before and after each step of the handover between versions.
 //!
 //! The prefixes `i:` and `a:` mark init and app containers.
 

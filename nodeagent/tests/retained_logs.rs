@@ -1,5 +1,5 @@
-//! Tests the logs of deleted pods (`RetainedPod` in the API): the node agent retains them, even across a reboot, until it
-//! runs low on disk space.
+//! Tests the logs of deleted pods (`RetainedPod` in the API): the node agent retains them, even across a reboot, until
+//! it runs low on disk space.
 //!
 //! The prefixes `i:` and `a:` mark init and app containers.
 
@@ -8,8 +8,8 @@ use minipod_podshim::cleanup;
 use minipod_proto::v1::retained_logs_query::Question;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{
-    FindRetainedPodsRequest, RetainedPod, RetainedPodLogsRequest, RetainedLogsQuery, LogsRequest, PodOrigins, open_stream,
-    pod_origins::Origin, server_message,
+    FindRetainedPodsRequest, LogsRequest, PodOrigins, RetainedLogsQuery, RetainedPod, RetainedPodLogsRequest,
+    open_stream, pod_origins::Origin, server_message,
 };
 use nix::sys::signal::Signal;
 

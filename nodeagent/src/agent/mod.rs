@@ -491,8 +491,8 @@ fn create_dirs(paths: &Paths) -> Result<(), FileError> {
         std::fs::create_dir_all(&path).map_err(file_error("create", &path))?;
     }
 
-    // Only root may enter these. Images have private files and setuid programs, and a PVC's directory is world-writable,
-    // because its containers can run as any user. `claims` may be a link to another disk.
+    // Only root may enter these. Images have private files and setuid programs, and a PVC's directory is
+    // world-writable, because its containers can run as any user. `claims` may be a link to another disk.
     for dir in [paths.data(), paths.run(), &paths.claims()] {
         let only_root = std::fs::Permissions::from_mode(0o700);
         std::fs::set_permissions(dir, only_root).map_err(file_error("set the mode of", dir))?;

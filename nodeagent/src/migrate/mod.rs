@@ -4,8 +4,8 @@
 //! the steps go by the shape of what they find. Each step lists independent [`Change`]s, each of which is atomic and
 //! leaves nothing to do for its file. The number is written last, so the next agent continues after a crash.
 //!
-//! 0.1.3 ignores the number. It reads everything that the steps write, and itself writes nothing that they would change.
-//! No step touches volumes, layers or logs.
+//! 0.1.3 ignores the number. It reads everything that the steps write, and itself writes nothing that they would
+//! change. No step touches volumes, layers or logs.
 //!
 //! | file | purpose |
 //! |---|---|

@@ -69,7 +69,8 @@ fn has_old_sandbox(paths: &Paths, uid: &Uid) -> bool {
     level.is_some_and(|level| level < MIN_FEATURE_LEVEL) || has_own_shared_memory
 }
 
-/// This takes the supervisor's lock for a moment if it is free, so it must not be called for a pod that may be starting.
+/// This takes the supervisor's lock for a moment if it is free, so it must not be called for a pod that may be
+/// starting.
 fn is_running(paths: &Paths, uid: &Uid) -> bool {
     matches!(cleanup::liveness(&paths.pod(uid).run), Ok(SupervisorLiveness::Live))
 }

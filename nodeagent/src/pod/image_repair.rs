@@ -80,7 +80,8 @@ impl Images {
         checking.await.map_err(|error| minipod_fs::file_error("check", &self.dir)(std::io::Error::other(error)))?
     }
 
-    /// Compares a layer without checksums from its source with its blob, if there is one. Otherwise the layer stays valid.
+    /// Compares a layer without checksums from its source with its blob, if there is one. Otherwise the layer stays
+    /// valid.
     async fn prove(&self, layer: &Digest, keys: &Keyring, comparison: Comparison) {
         let _guard = self.repairs.one_at_a_time.lock().await;
         let mut result = self.restore_from_cluster(layer).await;

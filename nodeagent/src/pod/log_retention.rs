@@ -1,6 +1,6 @@
 //! Describes a pod for the node's retained logs, which stay readable after the pod is deleted. The description
-//! (`RetainedPod` in the API) says how each container last exited and whether the pod failed. A *run* is one execution of a
-//! container.
+//! (`RetainedPod` in the API) says how each container last exited and whether the pod failed. A *run* is one execution
+//! of a container.
 
 use minipod_diagnosis::RunOutcome;
 use minipod_proto::container_reasons::WaitingReason;

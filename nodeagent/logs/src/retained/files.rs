@@ -1,6 +1,6 @@
-//! The on-disk layout of *retained logs*, the log tails that a node keeps after a pod is deleted. A *run* (`RetainedRun`)
-//! is one execution of a container. Its `run_name` is the container's name on the node, which is versioned for an
-//! injected sidecar.
+//! The on-disk layout of *retained logs*, the log tails that a node keeps after a pod is deleted. A *run*
+//! (`RetainedRun`) is one execution of a container. Its `run_name` is the container's name on the node, which is
+//! versioned for an injected sidecar.
 //!
 //! | file | content |
 //! |---|---|

@@ -1,6 +1,6 @@
-//! Tests of the log tails that a node retains for deleted pods (`RetainedPod`). A *run* (`RetainedRun`) is one execution of a
-//! container. A pod's *origin* is its namespace's uid and its owning workload. Its *checkpoint* is a record saved
-//! beside its logs, in case it is deleted while the node is down.
+//! Tests of the log tails that a node retains for deleted pods (`RetainedPod`). A *run* (`RetainedRun`) is one
+//! execution of a container. A pod's *origin* is its namespace's uid and its owning workload. Its *checkpoint* is a
+//! record saved beside its logs, in case it is deleted while the node is down.
 
 use std::io::Read;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};

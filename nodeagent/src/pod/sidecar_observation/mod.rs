@@ -1,6 +1,6 @@
 //! Observes whether a pod stays healthy with a new version of an injected sidecar, a container that a Sidecar object
-//! adds to the pod (`PodSidecar` in the API). The API server uses the report (`PodSidecarWatch`) to continue or roll back
-//! the Sidecar's rollout; its field `harm` describes a regression. This module does no I/O.
+//! adds to the pod (`PodSidecar` in the API). The API server uses the report (`PodSidecarWatch`) to continue or roll
+//! back the Sidecar's rollout; its field `harm` describes a regression. This module does no I/O.
 //!
 //! An *observation* records which containers are healthy when the update begins, and counts their crashes from then on.
 //! Their probes only count once the new version runs alone, because until then the old version may serve them, or
