@@ -98,7 +98,7 @@ async fn a_namespace_is_saved_and_restored() {
     // node.
     let backup_node = user.ok("get backupdestination default -o jsonpath={.spec.directory.node}");
     let moved = both(&user.run("volume move web"));
-    assert_has(&moved, &["claim web moved", "warning: PVC web and its backups in destination default are both on"]);
+    assert_has(&moved, &["PVC web moved", "warning: PVC web and its backups in destination default are both on"]);
     web.running(cluster).await;
 
     a_deleted_claim_is_saved_while_its_pod_runs(&shop);
@@ -119,7 +119,7 @@ async fn damage_is_found_and_heals(shop: &Shop, backup: &str) {
     fs::write(&pack, content).expect("written");
     user.refused(&format!("backup restore {backup} --claim web --overwrite"), "damaged");
     user.until_says("backup list", &["damaged"]).await;
-    user.refused("backup verify", &format!("backup {backup} is damaged: claim web"));
+    user.refused("backup verify", &format!("backup {backup} is damaged: PVC web"));
     user.until_says("check", &[&format!("damaged: {backup}")]).await;
     user.ok("backup create again");
     user.ok("backup prune");
