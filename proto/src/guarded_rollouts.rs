@@ -2,7 +2,7 @@
 //! failure. In public names, `release` means rollout and `watch` means the observation period. See
 //! `docs/guides/rollouts.md`.
 //!
-//! The user sets [`ReleaseSettings`] on a Deployment. The controller writes a [`ReleaseVerdict`] atomically with the
+//! The user sets [`GuardSettings`] on a Deployment. The controller writes a [`GuardVerdict`] atomically with the
 //! Deployment's status.
 
 use std::collections::BTreeMap;
@@ -33,12 +33,12 @@ pub const UNHEALTHY_AFTER: &str = "minipod.dev/release-unhealthy-after";
 /// The annotations that enable and tune guarded rollouts.
 pub const SETTINGS: [&str; 4] = [RELEASE, IGNORES, BACK_WITH_CLAIMS, WATCH];
 
-/// The Deployment annotation that holds its [`ReleaseVerdict`] in JSON. Only the controller can write it.
+/// The Deployment annotation that holds its [`GuardVerdict`] in JSON. Only the controller can write it.
 pub const RECORD: &str = "minipod.dev/release-record";
 /// Annotation of a ReplicaSet that is still under observation: the maximum number of ready pods that its status may
 /// show.
 pub const READY_LIMIT: &str = "minipod.dev/ready-limit";
-/// The Deployment condition that shows the result to users. Its reason is a [`ReleasePhase`].
+/// The Deployment condition that shows the result to users. Its reason is a [`RolloutPhase`].
 pub const CONDITION: &str = "Released";
 /// A pseudo container name. In a log request for a [`FailedPod`], it selects the last lines that the API server has
 /// saved.
@@ -53,19 +53,19 @@ pub const MAX_RETRIES: u32 = 3;
 
 /// The annotations of a guarded Deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ReleaseSettings {
+pub struct GuardSettings {
     /// [`WATCH`], rounded up.
     pub watch_s: u32,
     /// [`BACK_WITH_CLAIMS`].
     pub goes_back_with_claims: bool,
 }
 
-impl ReleaseSettings {
+impl GuardSettings {
     /// The settings of a stored Deployment. `None` if its rollouts are not guarded.
     #[must_use]
-    pub fn of(deployment: &ObjectMeta) -> Option<ReleaseSettings> {
+    pub fn of(deployment: &ObjectMeta) -> Option<GuardSettings> {
         let annotations = &deployment.annotations;
-        is_guarded(deployment).then(|| ReleaseSettings {
+        is_guarded(deployment).then(|| GuardSettings {
             watch_s: annotations.get(WATCH).and_then(|text| watch_s(text)).unwrap_or(DEFAULT_WATCH_S),
             goes_back_with_claims: annotations.get(BACK_WITH_CLAIMS).is_some_and(|text| text == "true"),
         })
@@ -105,7 +105,7 @@ pub fn is_guarded(deployment: &ObjectMeta) -> bool {
 
 /// The phase of a revision's rollout.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ReleasePhase {
+pub enum RolloutPhase {
     /// Pods are being replaced and observed. There is no result yet.
     #[default]
     Watching,
@@ -123,25 +123,25 @@ pub enum ReleasePhase {
     Waiting,
 }
 
-impl ReleasePhase {
+impl RolloutPhase {
     /// The reason of [`CONDITION`].
     #[must_use]
     pub fn reason(self) -> &'static str {
         match self {
-            ReleasePhase::Watching => "Watching",
-            ReleasePhase::Released => "Released",
-            ReleasePhase::GoingBack => "GoingBack",
-            ReleasePhase::RolledBack => "RolledBack",
-            ReleasePhase::Held => "Held",
-            ReleasePhase::Failed => "Failed",
-            ReleasePhase::Waiting => "Waiting",
+            RolloutPhase::Watching => "Watching",
+            RolloutPhase::Released => "Released",
+            RolloutPhase::GoingBack => "GoingBack",
+            RolloutPhase::RolledBack => "RolledBack",
+            RolloutPhase::Held => "Held",
+            RolloutPhase::Failed => "Failed",
+            RolloutPhase::Waiting => "Waiting",
         }
     }
 
     /// Whether the rollout has failed.
     #[must_use]
     pub fn has_failed(self) -> bool {
-        !matches!(self, ReleasePhase::Watching | ReleasePhase::Released)
+        !matches!(self, RolloutPhase::Watching | RolloutPhase::Released)
     }
 }
 
@@ -177,7 +177,7 @@ impl FailureKind {
     }
 }
 
-/// What a rollout in [`ReleasePhase::Watching`] is waiting for, apart from pods that are starting.
+/// What a rollout in [`RolloutPhase::Watching`] is waiting for, apart from pods that are starting.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all_fields = "camelCase")]
 pub enum RolloutWait {
@@ -224,9 +224,9 @@ impl FailedPod {
 /// reached the generation. The condition `SourcesSettled` says which ConfigMaps and Secrets the controller has seen.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct ReleaseVerdict {
+pub struct GuardVerdict {
     /// The phase of the rollout.
-    pub phase: ReleasePhase,
+    pub phase: RolloutPhase,
     /// The name of the ReplicaSet being rolled out.
     pub set: String,
     /// The name of the last ReplicaSet that has passed its observation period. It is empty if there is none.
@@ -260,17 +260,17 @@ fn is_zero(number: &u32) -> bool {
     *number == 0
 }
 
-impl AnnotationRecord for ReleaseVerdict {
+impl AnnotationRecord for GuardVerdict {
     const KEY: &'static str = RECORD;
 }
 
-impl ReleaseVerdict {
+impl GuardVerdict {
     /// The stored result of a Deployment. `None` if it is not guarded, or if its controller has not seen it yet.
     ///
     /// # Errors
     /// If the record is unreadable.
-    pub fn of(deployment: &ObjectMeta) -> Result<Option<ReleaseVerdict>, RecordError> {
-        if is_guarded(deployment) { ReleaseVerdict::read(deployment) } else { Ok(None) }
+    pub fn of(deployment: &ObjectMeta) -> Result<Option<GuardVerdict>, RecordError> {
+        if is_guarded(deployment) { GuardVerdict::read(deployment) } else { Ok(None) }
     }
 }
 
@@ -281,11 +281,11 @@ mod tests {
     #[test]
     fn a_verdict_may_lack_fields_or_have_unknown_values() {
         let minimal = r#"{"phase":"RolledBack","set":"a-2","stable":"a-1","cause":"it exits"}"#;
-        let verdict: ReleaseVerdict = serde_json::from_str(minimal).unwrap();
+        let verdict: GuardVerdict = serde_json::from_str(minimal).unwrap();
         assert_eq!(serde_json::to_string(&verdict).unwrap(), minimal);
 
         let later = r#"{"causeKind":"Other","waitsFor":{"kind":"Approval","user":"a"}}"#;
-        let verdict: ReleaseVerdict = serde_json::from_str(later).unwrap();
+        let verdict: GuardVerdict = serde_json::from_str(later).unwrap();
         assert_eq!(verdict.cause_kind, Some(FailureKind::Unknown));
         assert_eq!(verdict.waits_for, Some(RolloutWait::Unknown));
     }

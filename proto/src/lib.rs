@@ -129,7 +129,7 @@ pub const RECORDS: &[RecordType] = &[
     RecordType::on::<data_kinds::CareRecord>(Kind::BackupDestination),
     RecordType::on::<data_kinds::Author>(Kind::BackupPlan),
     RecordType::on::<data_kinds::Author>(Kind::ClusterBackupPlan),
-    RecordType::on::<guarded_rollouts::ReleaseVerdict>(Kind::Deployment),
+    RecordType::on::<guarded_rollouts::GuardVerdict>(Kind::Deployment),
     RecordType::on::<image_pins::ImagePins>(Kind::Pod),
     RecordType::on::<sleep::PodSleep>(Kind::Pod),
     RecordType::on::<sleep_ignore::ServiceSleep>(Kind::EndpointSlice),

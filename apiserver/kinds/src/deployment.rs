@@ -10,7 +10,7 @@ use minipod_cluster_images::is_digest;
 use minipod_proto::{
     Kind,
     annotation_record::AnnotationRecord,
-    guarded_rollouts::{self, IGNORES, READY_LIMIT, RECORD, RELEASE, ReleaseSettings, SETTINGS},
+    guarded_rollouts::{self, GuardSettings, IGNORES, READY_LIMIT, RECORD, RELEASE, SETTINGS},
     names,
     problem::{Problem, near},
 };
@@ -109,7 +109,7 @@ fn all_rollout_problems(object: &ObjectDraft) -> Vec<Problem> {
         _ => return Vec::new(),
     }
 
-    let mut problems = ReleaseSettings::problems(&meta.annotations);
+    let mut problems = GuardSettings::problems(&meta.annotations);
     problems.extend(meta.annotations.get(REQUEST).and_then(|text| request_problem(text)));
     if let Some(value) = meta.annotations.get(ALLOW_OVERLAP).filter(|value| !matches!(value.as_str(), "true" | "false"))
     {

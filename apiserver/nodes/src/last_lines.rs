@@ -15,7 +15,7 @@ use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
     annotation_record::RecordError,
-    guarded_rollouts::{FailedPod, ReleaseVerdict},
+    guarded_rollouts::{FailedPod, GuardVerdict},
     v1::{
         FindRetainedPodsRequest, LogsRequest, ObjectMeta, Pod, RetainedPodLogsRequest, open_stream::Request,
         tunnel_frame::Frame,
@@ -39,7 +39,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 /// # Errors
 /// When the record is unreadable.
 pub fn failed_pod_of(deployment: &ObjectMeta) -> Result<Option<FailedPod>, RecordError> {
-    Ok(ReleaseVerdict::of(deployment)?.and_then(|verdict| verdict.failed_pod))
+    Ok(GuardVerdict::of(deployment)?.and_then(|verdict| verdict.failed_pod))
 }
 
 /// Saves the log lines of a pod that still exists, unless they are already saved. If its node is too slow, the saved

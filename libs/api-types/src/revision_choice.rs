@@ -5,7 +5,7 @@ use minipod_proto::{
     Kind,
     annotation_record::{AnnotationRecord, RecordError},
     claims,
-    guarded_rollouts::{ReleasePhase, ReleaseVerdict, RolloutWait},
+    guarded_rollouts::{GuardVerdict, RolloutPhase, RolloutWait},
     images, templates,
     v1::{Object, ObjectMeta, object},
 };
@@ -107,7 +107,7 @@ impl RestorePlan {
 /// # Errors
 /// If a record of the Deployment or of one of its ReplicaSets is unreadable.
 pub fn plan_restore(deployment: &Object, saved: &[Object]) -> Result<Option<RestorePlan>, RecordError> {
-    let Some(verdict) = ReleaseVerdict::of(deployment.meta())? else { return Ok(None) };
+    let Some(verdict) = GuardVerdict::of(deployment.meta())? else { return Ok(None) };
     let sets: Vec<&Object> = controlled(saved, Kind::ReplicaSet, &deployment.meta().name).collect();
     let history = RevisionHistory::of(deployment.meta(), sets.iter().copied())?;
     let Some(revision) = revision_to_restore(&verdict, &history, &sets) else { return Ok(None) };
@@ -144,14 +144,14 @@ pub fn plan_restore(deployment: &Object, saved: &[Object]) -> Result<Option<Rest
 
 /// The last good revision, unless a later one has replaced it or may have migrated the data.
 fn revision_to_restore<'a>(
-    verdict: &ReleaseVerdict,
+    verdict: &GuardVerdict,
     history: &'a RevisionHistory,
     sets: &[&Object],
 ) -> Option<&'a RevisionRecord> {
     let takes_last_good = match verdict.phase {
-        ReleasePhase::Released | ReleasePhase::GoingBack | ReleasePhase::RolledBack | ReleasePhase::Waiting => true,
-        ReleasePhase::Watching => !sets.iter().copied().any(has_claims),
-        ReleasePhase::Held | ReleasePhase::Failed => false,
+        RolloutPhase::Released | RolloutPhase::GoingBack | RolloutPhase::RolledBack | RolloutPhase::Waiting => true,
+        RolloutPhase::Watching => !sets.iter().copied().any(has_claims),
+        RolloutPhase::Held | RolloutPhase::Failed => false,
     };
     if takes_last_good {
         return history.last_good().or_else(|| history.current());

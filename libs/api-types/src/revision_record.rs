@@ -6,7 +6,7 @@
 
 use minipod_proto::{
     annotation_record::{AnnotationRecord, RecordError},
-    guarded_rollouts::ReleaseVerdict,
+    guarded_rollouts::GuardVerdict,
     v1::{Object, ObjectMeta},
 };
 use serde::{Deserialize, Serialize};
@@ -94,7 +94,7 @@ impl RevisionRecord {
 pub struct RevisionHistory {
     /// The revisions, the lowest number first.
     pub revisions: Vec<RevisionRecord>,
-    verdict: ReleaseVerdict,
+    verdict: GuardVerdict,
 }
 
 impl RevisionHistory {
@@ -106,7 +106,7 @@ impl RevisionHistory {
         deployment: &ObjectMeta,
         sets: impl IntoIterator<Item = &'a Object>,
     ) -> Result<RevisionHistory, RecordError> {
-        let verdict = ReleaseVerdict::of(deployment)?.unwrap_or_default();
+        let verdict = GuardVerdict::of(deployment)?.unwrap_or_default();
         let mut revisions: Vec<RevisionRecord> = sets.into_iter().map(RevisionRecord::of).collect::<Result<_, _>>()?;
         revisions.sort_by_key(|revision| revision.number);
 

@@ -20,7 +20,7 @@ use minictl_core::waiting::{self, WatchedObjects};
 use minipod_client::Query;
 use minipod_compose::PlannedUpload;
 use minipod_diagnosis::{Context, Diagnosis, diagnose};
-use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{GuardVerdict, RolloutPhase};
 use minipod_proto::v1::{LogsRequest, Object};
 use minipod_proto::{Kind, Resource};
 use tokio::sync::watch;
@@ -247,14 +247,14 @@ impl ProjectWriter<'_> {
 
 /// Whether the old pods will not return, or the new ones cannot work without the held objects and will stay anyway.
 fn is_time_for_handover(handover: &Handover, stage: &GroupStage, workload: &Object) -> bool {
-    let Ok(verdict) = ReleaseVerdict::of(workload.meta()) else { return false };
+    let Ok(verdict) = GuardVerdict::of(workload.meta()) else { return false };
     let phase = verdict.map(|verdict| verdict.phase);
 
     match stage {
         GroupStage::Done(_) => true,
         _ if !handover.hinders_new_pods => false,
         GroupStage::Started(_) | GroupStage::Healthy => !stages::may_roll_back(workload),
-        GroupStage::Failed(_) => matches!(phase, Some(ReleasePhase::Held | ReleasePhase::Failed)),
+        GroupStage::Failed(_) => matches!(phase, Some(RolloutPhase::Held | RolloutPhase::Failed)),
         _ => false,
     }
 }

@@ -12,7 +12,7 @@ use minipod_api_types::image_updates::UpdateSettings;
 use minipod_api_types::revision_record::{RevisionHistory, RevisionRequest};
 use minipod_api_types::{Job, KindContent};
 use minipod_proto::annotation_record::{AnnotationRecord, RecordError};
-use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{GuardVerdict, RolloutPhase};
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, Resource, images, templates};
 use serde::{Deserialize, Serialize};
@@ -79,8 +79,8 @@ impl<'a> ProjectPins<'a> {
 
             let own = sets.iter().filter(|set| set.meta().controller().is_some_and(|owner| owner.uid == meta.uid));
             let history = RevisionHistory::of(meta, own)?;
-            let running = match ReleaseVerdict::of(meta)?.unwrap_or_default().phase {
-                ReleasePhase::GoingBack | ReleasePhase::RolledBack | ReleasePhase::Waiting => history.last_good(),
+            let running = match GuardVerdict::of(meta)?.unwrap_or_default().phase {
+                RolloutPhase::GoingBack | RolloutPhase::RolledBack | RolloutPhase::Waiting => history.last_good(),
                 _ => history.current(),
             };
             project.running.extend(running.map(|revision| (meta.name.clone(), revision.pins.clone())));

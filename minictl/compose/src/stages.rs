@@ -15,7 +15,7 @@ use minipod_api_types::Deployment;
 use minipod_compose_file::DependencyCondition;
 use minipod_diagnosis::{Cause, Context, Diagnosis, diagnose, diagnose_containers};
 use minipod_proto::container_exits::{final_exit, has_completed};
-use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseSettings, ReleaseVerdict, WATCH};
+use minipod_proto::guarded_rollouts::{GuardSettings, GuardVerdict, RolloutPhase, WATCH};
 use minipod_proto::sleep::Sleeping;
 use minipod_proto::v1::{ContainerStatus, Event, Object, Pod, object};
 use minipod_proto::{Kind, Phase, Resource, claims, templates};
@@ -54,7 +54,7 @@ impl WatchedProject {
     /// The pods of a workload's newest revision that are not terminating. None while its verdict is unreadable.
     pub fn pods_of<'a>(&'a self, workload: &'a Object) -> impl Iterator<Item = &'a Pod> {
         let meta = workload.meta();
-        let verdict = ReleaseVerdict::of(workload.meta());
+        let verdict = GuardVerdict::of(workload.meta());
         self.all_pods().filter(move |pod| {
             let Some(owner) = pod.meta().controller().filter(|_| !pod.is_terminating()) else { return false };
             match &verdict {
@@ -279,7 +279,7 @@ fn of_job(job: &Object, pods: &[&Pod], project: &WatchedProject, blocked_for: Du
 }
 
 fn of_deployment(object: &Object, applied: &AppliedGroup, pods: &[&Pod], waited: Duration) -> GroupStage {
-    let phase = match ReleaseVerdict::of(object.meta()) {
+    let phase = match GuardVerdict::of(object.meta()) {
         Ok(verdict) => verdict.map(|verdict| verdict.phase),
         Err(error) => return GroupStage::Failed(error.to_string()),
     };
@@ -293,7 +293,7 @@ fn of_deployment(object: &Object, applied: &AppliedGroup, pods: &[&Pod], waited:
         return GroupStage::Starting("starts".to_owned());
     }
 
-    let is_released = phase.is_none_or(|phase| phase == ReleasePhase::Released);
+    let is_released = phase.is_none_or(|phase| phase == RolloutPhase::Released);
     let sleep = Sleeping::of(&object.to_json()["status"]).map(|sleeping| sleeping.state);
     if is_released && sleep.is_some_and(|state| state.is_asleep() || state.is_stopping()) {
         return GroupStage::Done("sleeps");
@@ -316,7 +316,7 @@ fn of_deployment(object: &Object, applied: &AppliedGroup, pods: &[&Pod], waited:
         UpdateProgress::Done if !pods.is_empty() && pods.iter().copied().all(has_completed) => GroupStage::Done(EXITED),
         UpdateProgress::Done if !applied.started.is_empty() => after_start(object, pods, waited),
         UpdateProgress::Done => GroupStage::Done("is ready"),
-        UpdateProgress::Stuck(_) if phase == Some(ReleasePhase::GoingBack) => {
+        UpdateProgress::Stuck(_) if phase == Some(RolloutPhase::GoingBack) => {
             GroupStage::Starting("has failed, and rolls back".to_owned())
         }
         UpdateProgress::Stuck(why) => GroupStage::Failed(why),
@@ -341,7 +341,7 @@ fn of_deployment(object: &Object, applied: &AppliedGroup, pods: &[&Pod], waited:
 
 /// No rollout observes containers that were started again, and the Deployment's status may still count their exits.
 fn after_start(deployment: &Object, pods: &[&Pod], waited: Duration) -> GroupStage {
-    let observation_s = ReleaseSettings::of(deployment.meta()).map_or(0, |settings| settings.watch_s);
+    let observation_s = GuardSettings::of(deployment.meta()).map_or(0, |settings| settings.watch_s);
     if !pods.iter().all(|pod| pod.condition_true("Ready") || has_completed(pod)) {
         under_way(pods, "starts".to_owned())
     } else if waited.as_secs() < observation_s.into() {
@@ -353,13 +353,13 @@ fn after_start(deployment: &Object, pods: &[&Pod], waited: Duration) -> GroupSta
 
 pub fn may_roll_back(deployment: &Object) -> bool {
     claims_of(deployment).is_empty()
-        || ReleaseSettings::of(deployment.meta()).is_some_and(|settings| settings.goes_back_with_claims)
+        || GuardSettings::of(deployment.meta()).is_some_and(|settings| settings.goes_back_with_claims)
 }
 
 /// Whether only an observation period remains that could not roll anything back, and all containers passed their probes
 /// without a restart. An observation period that the file requests is never skipped.
 fn can_skip_observation(deployment: &Object, pods: &[&Pod]) -> bool {
-    let Ok(Some(verdict)) = ReleaseVerdict::of(deployment.meta()) else { return false };
+    let Ok(Some(verdict)) = GuardVerdict::of(deployment.meta()) else { return false };
     let Deployment { spec, status, .. } = Deployment::of(deployment);
     let has_passed = |pod: &&Pod| {
         let is_proof = |state: &ContainerStatus| {
@@ -369,7 +369,7 @@ fn can_skip_observation(deployment: &Object, pods: &[&Pod]) -> bool {
         };
         pod.condition_true("Ready") && statuses(pod).all(is_proof)
     };
-    verdict.phase == ReleasePhase::Watching
+    verdict.phase == RolloutPhase::Watching
         && (verdict.stable.is_empty() || !may_roll_back(deployment))
         && !deployment.meta().annotations.contains_key(WATCH)
         && [status.replicas, status.updated_replicas, status.ready_replicas] == [spec.replicas; 3]

@@ -9,7 +9,7 @@ use minipod_api_types::image_pins::ImagePins;
 use minipod_api_types::revision_record::{NUMBER as REVISION, pins_of};
 use minipod_dashboard_html::{Health, LabeledValue};
 use minipod_proto::annotation_record::RecordError;
-use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{GuardVerdict, RolloutPhase};
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, templates};
 
@@ -66,7 +66,7 @@ pub fn facts(app: &Object, mut revisions: Vec<&RevisionSummary>) -> Vec<LabeledV
         newest.pins.clone_from(&set.pins);
     }
 
-    let (verdict, record_error) = match ReleaseVerdict::of(app.meta()) {
+    let (verdict, record_error) = match GuardVerdict::of(app.meta()) {
         Ok(verdict) => (verdict, None),
         Err(error) => (None, Some(error)),
     };
@@ -107,13 +107,13 @@ pub fn facts(app: &Object, mut revisions: Vec<&RevisionSummary>) -> Vec<LabeledV
     facts
 }
 
-fn failure_words(phase: ReleasePhase) -> &'static str {
+fn failure_words(phase: RolloutPhase) -> &'static str {
     match phase {
-        ReleasePhase::GoingBack => "failed, and rolls back",
-        ReleasePhase::RolledBack => "failed, and has rolled back",
-        ReleasePhase::Held => "failed, and stays because of its PVCs",
-        ReleasePhase::Waiting => "failed, and cannot roll back yet",
-        ReleasePhase::Failed | ReleasePhase::Watching | ReleasePhase::Released => "failed",
+        RolloutPhase::GoingBack => "failed, and rolls back",
+        RolloutPhase::RolledBack => "failed, and has rolled back",
+        RolloutPhase::Held => "failed, and stays because of its PVCs",
+        RolloutPhase::Waiting => "failed, and cannot roll back yet",
+        RolloutPhase::Failed | RolloutPhase::Watching | RolloutPhase::Released => "failed",
     }
 }
 

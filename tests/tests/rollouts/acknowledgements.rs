@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use minictl_machine::local::{NodeOptions, Options};
 use minipod_client::{DeleteOptions, Query};
-use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{GuardVerdict, RolloutPhase};
 use minipod_proto::v1::Pod;
 use minipod_proto::{Kind, Resource};
 use minipod_tests::cluster::{Cluster, bin_dir};
@@ -145,8 +145,8 @@ async fn a_crash_on_a_stalled_node_fails_the_rollout(cluster: &mut Cluster) {
     set_stalled(cluster, NODES[1], false);
     wait::until("the rollback", async || {
         let deployment = cluster.client().get_object(Kind::Deployment, "default", "guarded").await.expect("it exists");
-        match ReleaseVerdict::of(deployment.meta()).expect("a readable record").map(|verdict| verdict.phase) {
-            Some(ReleasePhase::RolledBack) => Ok(()),
+        match GuardVerdict::of(deployment.meta()).expect("a readable record").map(|verdict| verdict.phase) {
+            Some(RolloutPhase::RolledBack) => Ok(()),
             phase => Err(format!("{phase:?}")),
         }
     })

@@ -2,7 +2,7 @@
 //! ConfigMap, its Secret and its Service.
 
 use minipod_client::{Client, Query};
-use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{GuardVerdict, RolloutPhase};
 use minipod_proto::v1::{Object, Pod};
 use minipod_proto::{Kind, Resource, manifest};
 use minipod_tests::cluster::Cluster;
@@ -83,10 +83,10 @@ volumes: [{{name: secret, secret: {{secretName: {name}}}}}]"
         wait::until(self.name, || self.client.get_object(Kind::Deployment, "default", self.name)).await
     }
 
-    pub async fn until_phase(&self, phase: ReleasePhase) -> ReleaseVerdict {
+    pub async fn until_phase(&self, phase: RolloutPhase) -> GuardVerdict {
         wait::until(&format!("{} to be {phase:?}", self.name), async || {
             let deployment = self.deployment().await;
-            let verdict = ReleaseVerdict::of(deployment.meta())
+            let verdict = GuardVerdict::of(deployment.meta())
                 .expect("a readable record")
                 .filter(|verdict| verdict.phase == phase);
             verdict.ok_or_else(|| deployment.to_json().to_string())

@@ -1,7 +1,7 @@
 //! Ten kinds of bad rollout that must roll back automatically. Each has its own app, and all run concurrently.
 
 use minipod_proto::Kind;
-use minipod_proto::guarded_rollouts::ReleasePhase;
+use minipod_proto::guarded_rollouts::RolloutPhase;
 use minipod_proto::v1::Pod;
 use minipod_tests::cluster::{Cluster, text};
 use serde_json::json;
@@ -40,7 +40,7 @@ impl BadRollout {
 
         let mut all = Vec::new();
         for (app, cause) in apps {
-            app.until_phase(ReleasePhase::Released).await;
+            app.until_phase(RolloutPhase::Released).await;
             let first_pods = app.until_three_pods().await;
             let visitor = Visitor::start(super::address_of(cluster, &app), RESPONSE);
             all.push(BadRollout { app, cause, first_pods, visitor });
@@ -93,7 +93,7 @@ impl BadRollout {
         let said = text(&status.stderr);
         assert!(!status.status.success() && said.contains("is not rolled out: "), "{}: {said}", app.name);
 
-        let verdict = app.until_phase(ReleasePhase::RolledBack).await;
+        let verdict = app.until_phase(RolloutPhase::RolledBack).await;
         assert!(verdict.cause.contains(cause), "{}: {}", app.name, verdict.cause);
         assert_eq!(names(&app.until_three_pods().await), names(&first_pods));
 

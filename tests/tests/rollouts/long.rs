@@ -2,7 +2,7 @@
 //! killed. These tests wait for deadlines.
 
 use minipod_proto::Kind;
-use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{GuardVerdict, RolloutPhase};
 use minipod_tests::cluster::Cluster;
 use minipod_tests::wait;
 use serde_json::json;
@@ -33,13 +33,13 @@ async fn rollouts_have_the_same_result_if_the_api_server_is_killed_at_each_step(
     // One rollout at a time, so that none of its steps is missed while the server is being killed for another.
     for release in BadRollout::prepare(&cluster, &KINDS).await {
         release.begin().await;
-        kill_at_each_step(&mut cluster, &release.app, |verdict| verdict.phase == ReleasePhase::RolledBack).await;
+        kill_at_each_step(&mut cluster, &release.app, |verdict| verdict.phase == RolloutPhase::RolledBack).await;
         release.assert_rolls_back(&cluster).await;
     }
 
-    let first = good.until_phase(ReleasePhase::Released).await.set;
+    let first = good.until_phase(RolloutPhase::Released).await.set;
     good.patch(Kind::ConfigMap, &json!({"data": {"GREETING": "welcome"}})).await;
-    let has_ended = |verdict: &ReleaseVerdict| verdict.set != first && verdict.phase == ReleasePhase::Released;
+    let has_ended = |verdict: &GuardVerdict| verdict.set != first && verdict.phase == RolloutPhase::Released;
     kill_at_each_step(&mut cluster, &good, has_ended).await;
     good.until_three_pods().await;
     wait::until_true("the new answer", || fetch(super::address_of(&cluster, &good)) == "welcome first").await;
@@ -47,12 +47,12 @@ async fn rollouts_have_the_same_result_if_the_api_server_is_killed_at_each_step(
 }
 
 /// Kills the API server at once, and again whenever the Deployment changes its phase or pod counts.
-async fn kill_at_each_step(cluster: &mut Cluster, app: &App, has_ended: impl Fn(&ReleaseVerdict) -> bool) {
+async fn kill_at_each_step(cluster: &mut Cluster, app: &App, has_ended: impl Fn(&GuardVerdict) -> bool) {
     let mut last = None;
     loop {
         let step = wait::until(&format!("the next step of {}", app.name), async || {
             let deployment = app.deployment().await;
-            let mut verdict = ReleaseVerdict::of(deployment.meta()).expect("a readable record").expect("a verdict");
+            let mut verdict = GuardVerdict::of(deployment.meta()).expect("a readable record").expect("a verdict");
             // A restart of the server changes what the rollout waits for. As a step, it would cause endless kills.
             verdict.waits_for = None;
             let json = deployment.to_json();

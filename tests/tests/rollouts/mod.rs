@@ -13,7 +13,7 @@ mod visitor;
 use std::net::SocketAddr;
 use std::process::Command;
 
-use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{GuardVerdict, RolloutPhase};
 use minipod_proto::{Kind, Resource};
 use minipod_tests::cluster::{Cluster, image, text};
 use minipod_tests::wait;
@@ -84,7 +84,7 @@ fn follow_the_page(shell: &Shell) {
 
 /// This app's ConfigMap has been changed to a bad value.
 async fn old_pods_keep_the_old_content(cluster: &Cluster, app: &App) {
-    let first = app.until_phase(ReleasePhase::RolledBack).await.stable;
+    let first = app.until_phase(RolloutPhase::RolledBack).await.stable;
     let status = cluster.minictl(&["rollout", "status", &app.argument()]);
     assert!(text(&status.stderr).contains("| cannot read the greeting"), "{status:?}");
     let why = output_of(cluster, &["why", &app.argument()]);
@@ -112,8 +112,8 @@ async fn old_pods_keep_the_old_content(cluster: &Cluster, app: &App) {
     // A new password reaches the pods, although the ConfigMap is still wrong.
     app.patch(Kind::Secret, &json!({"stringData": {"word": "second"}})).await;
     wait::until("a good revision with the new Secret", async || {
-        let verdict = ReleaseVerdict::of(app.deployment().await.meta()).expect("a readable record").expect("a verdict");
-        let has_passed = verdict.stable != first && verdict.phase == ReleasePhase::RolledBack;
+        let verdict = GuardVerdict::of(app.deployment().await.meta()).expect("a readable record").expect("a verdict");
+        let has_passed = verdict.stable != first && verdict.phase == RolloutPhase::RolledBack;
         if has_passed { Ok(()) } else { Err(format!("{verdict:?}")) }
     })
     .await;
@@ -131,7 +131,7 @@ async fn old_pods_keep_the_old_content(cluster: &Cluster, app: &App) {
 }
 
 async fn old_pods_keep_the_old_image(cluster: &Cluster, app: &App) {
-    let released = app.until_phase(ReleasePhase::Released).await;
+    let released = app.until_phase(RolloutPhase::Released).await;
     let before = app.until_three_pods().await;
     let dir = tempfile::tempdir().expect("a directory");
     let without_programs = dir.path().join("root.tar");
@@ -141,7 +141,7 @@ async fn old_pods_keep_the_old_image(cluster: &Cluster, app: &App) {
 
     output_of(cluster, &["image", "load", &without_programs.to_string_lossy(), "--name=minipod.local/app:1"]);
     output_of(cluster, &["rollout", "restart", &app.argument()]);
-    assert_eq!(app.until_phase(ReleasePhase::RolledBack).await.stable, released.set);
+    assert_eq!(app.until_phase(RolloutPhase::RolledBack).await.stable, released.set);
     assert_eq!(names(&app.until_three_pods().await), names(&before));
 
     // The replacement pod runs only if it gets the original image.

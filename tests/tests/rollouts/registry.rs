@@ -2,7 +2,7 @@
 //! architectures.
 
 use minipod_client::Query;
-use minipod_proto::guarded_rollouts::{FailureKind, ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{FailureKind, GuardVerdict, RolloutPhase};
 use minipod_proto::v1::Pod;
 use minipod_proto::{Kind, Resource};
 use minipod_tests::app_registry::{push_version, start_with_registry};
@@ -46,7 +46,7 @@ spec:
         volumeMounts: [{{name: data, mountPath: /data}}]"
         );
         self.cluster.create_all(&manifest).await;
-        self.until_verdict(ReleasePhase::Released, None).await;
+        self.until_verdict(RolloutPhase::Released, None).await;
     }
 
     fn set_image(&self, image: &str) {
@@ -54,10 +54,10 @@ spec:
         output_of(self.cluster, &["patch", "deployment", self.name, "-p", &patch.to_string()]);
     }
 
-    async fn until_verdict(&self, phase: ReleasePhase, cause: Option<FailureKind>) -> ReleaseVerdict {
+    async fn until_verdict(&self, phase: RolloutPhase, cause: Option<FailureKind>) -> GuardVerdict {
         wait::until(&format!("{} to be {phase:?} with {cause:?}", self.name), async || {
             let stored = self.cluster.client().get_object(Kind::Deployment, "default", self.name).await;
-            match ReleaseVerdict::of(stored.map_err(|error| error.to_string())?.meta()).expect("a readable record") {
+            match GuardVerdict::of(stored.map_err(|error| error.to_string())?.meta()).expect("a readable record") {
                 Some(verdict) if verdict.phase == phase && verdict.cause_kind == cause => Ok(verdict),
                 other => Err(format!("{other:?}")),
             }
@@ -111,12 +111,12 @@ async fn a_revision_keeps_its_image_through_moved_tags_typos_and_an_outage() {
     // The tag moves to a version that crashes.
     push_version(&registry, "app:latest", "bad");
     output_of(&cluster, &["rollout", "restart", "deployment/web"]);
-    web.until_verdict(ReleasePhase::RolledBack, Some(FailureKind::Crashed)).await;
+    web.until_verdict(RolloutPhase::RolledBack, Some(FailureKind::Crashed)).await;
     let rolled_back = web.assert_runs("16").await;
     assert_ne!(rolled_back.uid(), moved.uid());
 
     database.set_image(&format!("{image}-typo"));
-    let verdict = database.until_verdict(ReleasePhase::RolledBack, Some(FailureKind::ImageRejected)).await;
+    let verdict = database.until_verdict(RolloutPhase::RolledBack, Some(FailureKind::ImageRejected)).await;
     assert!(verdict.cause.contains("has no image"), "{verdict:?}");
     assert_eq!(database.assert_runs("17").await.uid(), serving.uid());
 
@@ -126,7 +126,7 @@ async fn a_revision_keeps_its_image_through_moved_tags_typos_and_an_outage() {
     web.assert_runs("16").await;
 
     database.set_image(&format!("{image}-next"));
-    database.until_verdict(ReleasePhase::RolledBack, Some(FailureKind::ImageUnavailable)).await;
+    database.until_verdict(RolloutPhase::RolledBack, Some(FailureKind::ImageUnavailable)).await;
     assert_eq!(database.assert_runs("17").await.uid(), serving.uid());
     cluster.local.stop().expect("taken down");
 }

@@ -40,7 +40,7 @@ use minipod_api_types::{
 use minipod_proto::{
     Kind,
     annotation_record::AnnotationRecord,
-    guarded_rollouts::{self, ReleasePhase},
+    guarded_rollouts::{self, RolloutPhase},
     silences,
     v1::ObjectMeta,
 };
@@ -214,7 +214,7 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
         history::record_overridden_sources(&rollout, &sets[new], plan);
     }
 
-    let has_rolled_back = release.is_some_and(|release| release.phase() == ReleasePhase::RolledBack);
+    let has_rolled_back = release.is_some_and(|release| release.phase() == RolloutPhase::RolledBack);
     history::prune(&rollout, &sets, new, is_complete || spec.paused || has_rolled_back, plan);
 }
 

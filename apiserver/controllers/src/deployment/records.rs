@@ -11,7 +11,7 @@ use minipod_api_types::{
 use minipod_proto::{
     Kind,
     annotation_record::{AnnotationRecord, RecordError, RecordType},
-    guarded_rollouts::{ReleaseVerdict, is_guarded},
+    guarded_rollouts::{GuardVerdict, is_guarded},
     v1::ObjectMeta,
 };
 
@@ -26,7 +26,7 @@ pub const RECORDS: &[RecordType] =
 #[derive(Default)]
 pub(super) struct DeploymentRecords {
     /// The part of `rollout` that clients read; the default if the guard is new.
-    pub verdict: ReleaseVerdict,
+    pub verdict: GuardVerdict,
     pub rollout: Option<RolloutRecord>,
     pub desired: Option<DesiredRevision>,
     pub request: Option<RevisionRequest>,

@@ -4,7 +4,7 @@
 use minipod_api_types::DeploymentStatus;
 use minipod_proto::{
     Kind,
-    guarded_rollouts::{self, ReleasePhase},
+    guarded_rollouts::{self, RolloutPhase},
     sleep::State,
 };
 use serde_json::json;
@@ -44,7 +44,7 @@ pub(super) fn write(
     let deployment = facts.deployment;
     let limits = &facts.limits;
     let release = facts.release.as_ref();
-    let is_released = release.is_none_or(|release| release.phase() == ReleasePhase::Released);
+    let is_released = release.is_none_or(|release| release.phase() == RolloutPhase::Released);
     let all: i64 = sets.iter().map(|set| set.status().replicas).sum();
     let wanted: i64 = sets.iter().map(|set| set.spec().replicas).sum();
     let ready: i64 = (0..sets.len()).map(|index| facts.counts(sets, index).ready).sum();

@@ -16,7 +16,7 @@ use minipod_decisions::{
 use minipod_proto::{
     Kind, Resource,
     annotation_record::AnnotationRecord,
-    guarded_rollouts::{ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{GuardVerdict, RolloutPhase},
     sidecars::{Phase, Revision, Sidecar},
     templates,
     v1::{Object, ObjectMeta, Time},
@@ -73,7 +73,7 @@ impl UpdateSubject {
     fn of_deployment(document: StoredDocument, view: &dyn ClusterView) -> Option<UpdateSubject> {
         let meta = document.meta();
         let deployment = document.object.content::<Deployment>()?;
-        let verdict = ReleaseVerdict::of(meta).ok()?.unwrap_or_default();
+        let verdict = GuardVerdict::of(meta).ok()?.unwrap_or_default();
         let sets = document.children(view, Kind::ReplicaSet);
         let history = RevisionHistory::of(meta, sets.iter().map(|set| &**set)).ok()?;
         let good = history.last_good().cloned().unwrap_or_default();
@@ -85,11 +85,11 @@ impl UpdateSubject {
             && verdict.retry_at_ms.is_none();
         let state = match verdict.phase {
             _ if !is_verdict_final => RolloutState::InProgress,
-            ReleasePhase::Watching | ReleasePhase::GoingBack => RolloutState::InProgress,
-            ReleasePhase::Released => RolloutState::Succeeded,
+            RolloutPhase::Watching | RolloutPhase::GoingBack => RolloutState::InProgress,
+            RolloutPhase::Released => RolloutState::Succeeded,
             phase => RolloutState::Failed {
                 cause: verdict.cause,
-                allows_updates: phase == ReleasePhase::RolledBack
+                allows_updates: phase == RolloutPhase::RolledBack
                     && current.template == good.template
                     && current.copies == good.copies,
             },

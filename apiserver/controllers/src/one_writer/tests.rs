@@ -4,7 +4,7 @@ use minipod_decisions::node_queries::NodeQueryErrorKind;
 use minipod_kube_schema::{elements, text};
 use minipod_proto::{
     Kind, Resource,
-    guarded_rollouts::{FailureKind, ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{FailureKind, GuardVerdict, RolloutPhase},
     v1::Pod,
 };
 use minipod_volume_binding::writers::{NEXT_POD_WAITING, SOLE_WRITER_OF};
@@ -127,9 +127,9 @@ impl World {
         waiting.map_or("", |condition| text(&condition["message"])).to_owned()
     }
 
-    fn verdict(&self) -> ReleaseVerdict {
+    fn verdict(&self) -> GuardVerdict {
         let deployment = self.cluster.context().view.get(Kind::Deployment, "default/a").expect("a Deployment");
-        ReleaseVerdict::of(deployment.meta()).expect("a readable record").expect("a verdict")
+        GuardVerdict::of(deployment.meta()).expect("a readable record").expect("a verdict")
     }
 }
 
@@ -256,7 +256,7 @@ fn a_guarded_rollout_that_could_not_start_fails_without_stopping_the_old_pod() {
         let old = world.cluster.names("Pod");
         let verdict = world.run(70).verdict();
 
-        assert_eq!((verdict.phase, verdict.cause_kind), (ReleasePhase::RolledBack, Some(kind)), "{verdict:?}");
+        assert_eq!((verdict.phase, verdict.cause_kind), (RolloutPhase::RolledBack, Some(kind)), "{verdict:?}");
         assert!(verdict.cause.contains(cause), "{verdict:?}");
         assert_eq!((world.images(), world.cluster.names("Pod")), ("old".to_owned(), old), "{cause}");
     }
@@ -292,7 +292,7 @@ fn a_guarded_rollback_stops_the_failed_pod_first() {
         "never-ready"
     );
     assert_eq!(world.run(SETTLE_S).images(), "old");
-    assert_eq!(world.verdict().phase, ReleasePhase::RolledBack);
+    assert_eq!(world.verdict().phase, RolloutPhase::RolledBack);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use minipod_decisions::{
 use minipod_proto::{
     Kind,
     annotation_record::AnnotationRecord,
-    guarded_rollouts::{RECORD, ReleaseVerdict},
+    guarded_rollouts::{GuardVerdict, RECORD},
     images, manifest,
     v1::{Object, ObjectMeta},
 };
@@ -37,7 +37,7 @@ pub fn rollout_status(deployment: &Object) -> Report {
     let is_current = status.observed_generation == deployment.meta().generation
         && settled.is_none_or(|settled| settled.status == "True");
 
-    match ReleaseVerdict::of(deployment.meta()).expect("a readable record") {
+    match GuardVerdict::of(deployment.meta()).expect("a readable record") {
         Some(verdict) if is_current => Report {
             phase: verdict.phase,
             cause: verdict.cause,

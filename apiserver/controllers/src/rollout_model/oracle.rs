@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use minipod_proto::guarded_rollouts::{DEFAULT_WATCH_S, ReleasePhase};
+use minipod_proto::guarded_rollouts::{DEFAULT_WATCH_S, RolloutPhase};
 
 use super::{
     content::{Content, Sources, Template, Value},
@@ -56,7 +56,7 @@ pub struct Process {
 /// What `rollout status` tells the user. The phase is `Watching` until the controller has seen the latest edit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Report {
-    pub phase: ReleasePhase,
+    pub phase: RolloutPhase,
     pub cause: String,
     pub will_retry: bool,
     pub warns_of_no_way_back: bool,
@@ -158,7 +158,7 @@ impl Oracle {
         let mut may_refuse = self.served.is_empty();
 
         if let Some((last, earlier)) = self.served.split_last() {
-            if self.report.phase != ReleasePhase::Released || self.replicas == 0 {
+            if self.report.phase != RolloutPhase::Released || self.replicas == 0 {
                 targets.push(last.content);
             }
             if self.is_wanted(last.content) {
@@ -195,7 +195,7 @@ impl Oracle {
             readings.push(Request::exactly(good, sources));
         }
 
-        let is_decided = matches!(self.report.phase, ReleasePhase::Released | ReleasePhase::RolledBack);
+        let is_decided = matches!(self.report.phase, RolloutPhase::Released | RolloutPhase::RolledBack);
         let has_way_back = self.last_good().is_some_and(|good| !self.has_lost_secret(good));
         if !has_way_back || has_changed_data || (self.setup.volume && !is_decided) {
             readings.extend(self.unproved.iter().map(|content| Request::exactly(*content, sources)));
@@ -235,10 +235,10 @@ impl Oracle {
         }
 
         match self.report.phase {
-            ReleasePhase::Released => self.check_success(),
-            ReleasePhase::RolledBack => self.check_data().and_then(|()| self.check_rollback()),
-            ReleasePhase::GoingBack | ReleasePhase::Waiting => self.check_data(),
-            ReleasePhase::Watching | ReleasePhase::Held | ReleasePhase::Failed => Ok(()),
+            RolloutPhase::Released => self.check_success(),
+            RolloutPhase::RolledBack => self.check_data().and_then(|()| self.check_rollback()),
+            RolloutPhase::GoingBack | RolloutPhase::Waiting => self.check_data(),
+            RolloutPhase::Watching | RolloutPhase::Held | RolloutPhase::Failed => Ok(()),
         }
     }
 
@@ -293,7 +293,7 @@ impl Oracle {
         let can_work = self.wanted.iter().all(|request| !request.builds.is_empty())
             && self.wanted.iter().flat_map(Request::contents).all(|content| content.works(accepted));
         if can_work {
-            return self.require(phase == ReleasePhase::Released && self.is_serving(), Rule::AWorkingRequestSucceeds);
+            return self.require(phase == RolloutPhase::Released && self.is_serving(), Rule::AWorkingRequestSucceeds);
         }
 
         // Asking for the last good revision again is no new rollout, even if the database now refuses it.
@@ -302,7 +302,7 @@ impl Oracle {
             return Ok(());
         }
 
-        let is_open = matches!(phase, ReleasePhase::Watching | ReleasePhase::GoingBack) || self.report.will_retry;
+        let is_open = matches!(phase, RolloutPhase::Watching | RolloutPhase::GoingBack) || self.report.will_retry;
         self.require(!is_open, Rule::EveryRolloutEnds)?;
 
         match good {
@@ -314,7 +314,7 @@ impl Oracle {
     /// An app that has served may stay down only if no safe step would bring it back.
     fn check_downtime(&self, good: Content, accepted: Option<Value>) -> Result<(), Violation> {
         if self.has_lost_secret(good) {
-            let is_honest = self.report.warns_of_no_way_back && self.report.phase != ReleasePhase::Waiting;
+            let is_honest = self.report.warns_of_no_way_back && self.report.phase != RolloutPhase::Waiting;
             return self.require(is_honest, Rule::ALostWayBackIsReported);
         }
 

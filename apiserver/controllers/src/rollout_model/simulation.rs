@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use minipod_decisions::node_queries::NodeQueryErrorKind;
-use minipod_proto::{Resource, guarded_rollouts::ReleasePhase, templates, v1::Object};
+use minipod_proto::{Resource, guarded_rollouts::RolloutPhase, templates, v1::Object};
 use serde_json::{Value as Json, json};
 
 use super::{
@@ -382,7 +382,7 @@ impl Simulation {
                 return false;
             }
 
-            let is_decided = matches!(report.phase, ReleasePhase::Released | ReleasePhase::RolledBack);
+            let is_decided = matches!(report.phase, RolloutPhase::Released | RolloutPhase::RolledBack);
             if !oracle.is_serving() || !(is_decided || oracle.setup.unguarded) {
                 silence_s = LONGEST_SILENCE_S;
             }

@@ -7,7 +7,7 @@ use minipod_cluster_images::object_name;
 use minipod_kube_schema::text;
 use minipod_proto::{
     Kind,
-    guarded_rollouts::{ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{GuardVerdict, RolloutPhase},
     manifest,
     v1::Object,
 };
@@ -60,13 +60,13 @@ fn fail(cluster: &mut Cluster) -> &mut Cluster {
     for _ in 0..20 {
         cluster.pass(5);
     }
-    assert_eq!(phase(cluster), ReleasePhase::RolledBack);
+    assert_eq!(phase(cluster), RolloutPhase::RolledBack);
     cluster
 }
 
-fn phase(cluster: &Cluster) -> ReleasePhase {
+fn phase(cluster: &Cluster) -> RolloutPhase {
     let deployment = cluster.context().view.get(Kind::Deployment, "default/a").expect("the Deployment");
-    ReleaseVerdict::of(deployment.meta()).expect("a readable record").expect("a verdict").phase
+    GuardVerdict::of(deployment.meta()).expect("a readable record").expect("a verdict").phase
 }
 
 fn create<'a>(cluster: &'a mut Cluster, document: &str) -> &'a mut Cluster {
@@ -156,7 +156,7 @@ fn the_old_revision_keeps_its_content_and_comes_back_with_it() {
     assert_eq!(content_of_pod(succeed(delete_pod(&mut cluster))), "one");
     let pod = cluster.names("Pod");
     succeed(cluster.patch("ConfigMap m", "data: {k: one}"));
-    assert_eq!((phase(&cluster), cluster.names("Pod")), (ReleasePhase::Released, pod));
+    assert_eq!((phase(&cluster), cluster.names("Pod")), (RolloutPhase::Released, pod));
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn the_changes_of_one_apply_are_one_rollout_in_each_order() {
         }
         succeed(&mut cluster);
         assert_eq!((cluster.created(Kind::ReplicaSet), cluster.created(Kind::Pod)), (2, 2), "{first}");
-        assert_eq!((phase(&cluster), content_of_pod(&cluster).as_str()), (ReleasePhase::Released, "two"));
+        assert_eq!((phase(&cluster), content_of_pod(&cluster).as_str()), (RolloutPhase::Released, "two"));
     }
 }
 
@@ -187,7 +187,7 @@ fn a_source_that_keeps_changing_delays_a_rollout_only_for_a_while() {
 fn the_first_rollout_waits_for_a_source_that_follows_it() {
     let mut cluster = Cluster::with(&format!("{MAP}\n---\n{}", deployment("a", GUARD, USES_BOTH)));
     succeed(create(cluster.pass(1), SECRET));
-    assert_eq!((cluster.created(Kind::ReplicaSet), phase(&cluster)), (1, ReleasePhase::Released));
+    assert_eq!((cluster.created(Kind::ReplicaSet), phase(&cluster)), (1, RolloutPhase::Released));
     assert_ne!(cluster.column("Pod", SECRET_OF_POD), "s");
 }
 
@@ -209,7 +209,7 @@ fn a_deleted_config_map_leaves_its_copy_and_a_deleted_secret_does_not() {
     assert_eq!(succeed(create(&mut cluster, MAP)).names("Pod"), pod);
 
     assert_eq!(succeed(cluster.delete("Secret s")).names("Secret"), "");
-    assert_eq!((phase(&cluster), cluster.names("Pod")), (ReleasePhase::Released, pod.clone()));
+    assert_eq!((phase(&cluster), cluster.names("Pod")), (RolloutPhase::Released, pod.clone()));
     assert_ne!(succeed(create(&mut cluster, SECRET)).names("Pod"), pod);
 }
 
@@ -224,7 +224,7 @@ fn a_deleted_copy_comes_back_with_the_best_content_that_is_left() {
     assert!(content_of_pod(&cluster).starts_with("no ConfigMap"), "a ready pod keeps its files");
     assert_eq!(content_of_pod(cluster.set_phase(&pod, "Running")), "two");
     // That pod has not verified the new content.
-    assert_eq!((phase(cluster.pass(5)), cluster.names("Pod")), (ReleasePhase::RolledBack, pod));
+    assert_eq!((phase(cluster.pass(5)), cluster.names("Pod")), (RolloutPhase::RolledBack, pod));
 }
 
 #[test]

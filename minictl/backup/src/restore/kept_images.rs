@@ -10,7 +10,7 @@ use minipod_api_types::image_pins::{ImagePin, ImagePins, without_digest};
 use minipod_api_types::revision_choice::plan_restore;
 use minipod_api_types::revision_record::{RevisionHistory, pins_of};
 use minipod_proto::annotation_record::RecordError;
-use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{GuardVerdict, RolloutPhase};
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, claims, images, templates};
 
@@ -102,8 +102,8 @@ fn running_images(deployment: &Object, sets: &[Object]) -> Result<Vec<VersionedI
     let meta = deployment.meta();
     let mut own = sets.iter().filter(|set| set.meta().controller().is_some_and(|owner| owner.uid == meta.uid));
     let history = RevisionHistory::of(meta, own.clone())?;
-    let revision = match ReleaseVerdict::of(meta)?.unwrap_or_default().phase {
-        ReleasePhase::GoingBack | ReleasePhase::RolledBack | ReleasePhase::Waiting => history.last_good(),
+    let revision = match GuardVerdict::of(meta)?.unwrap_or_default().phase {
+        RolloutPhase::GoingBack | RolloutPhase::RolledBack | RolloutPhase::Waiting => history.last_good(),
         _ => history.current(),
     };
 

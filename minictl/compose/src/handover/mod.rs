@@ -19,7 +19,7 @@ use minipod_api_types::{
     NetworkPolicyType, Protocol, Service, ServicePort,
 };
 use minipod_proto::annotation_record::{AnnotationRecord, RecordError};
-use minipod_proto::guarded_rollouts::ReleaseVerdict;
+use minipod_proto::guarded_rollouts::GuardVerdict;
 use minipod_proto::network_names::{ALL_PORTS, SHORT_NAMES};
 use minipod_proto::v1::{Object, Pod};
 use minipod_proto::{Kind, Resource, templates};
@@ -123,7 +123,7 @@ fn needs_of_kind<'a>(group: &ServiceGroup<'a>, kind: Kind) -> impl Iterator<Item
 
 /// The ReplicaSet that a rollback would return to. If `sets` lacks it, the Deployment's template is the best guess.
 pub fn last_good_revision<'a>(deployment: &'a Object, sets: &'a [Object]) -> Result<Option<&'a Object>, RecordError> {
-    let verdict = ReleaseVerdict::of(deployment.meta())?;
+    let verdict = GuardVerdict::of(deployment.meta())?;
     let stable = verdict.map(|verdict| verdict.stable).filter(|stable| !stable.is_empty());
 
     Ok(stable.map(|stable| sets.iter().find(|set| set.meta().name == stable).unwrap_or(deployment)))

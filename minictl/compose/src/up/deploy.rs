@@ -11,7 +11,7 @@ use minipod_client::Query;
 use minipod_compose::ComposePlan;
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::{BackupDestination, BackupPlan};
-use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{GuardVerdict, RolloutPhase};
 use minipod_proto::v1::Object;
 
 use super::super::changes::{ProjectChanges, ServiceGroup, find_by_kind_and_name};
@@ -238,9 +238,8 @@ async fn check_stages(writer: &ProjectWriter<'_>, outcome: &Outcome<'_>) -> Resu
 
     let Some(first) = first else { return Ok(()) };
     let failed = outcome.by_group().filter(|(_, stage)| matches!(stage, GroupStage::Failed(_)));
-    let mut verdicts =
-        failed.filter_map(|(group, _)| outcome.workload(group)).map(|own| ReleaseVerdict::of(own.meta()));
-    let is_held = verdicts.any(|verdict| matches!(verdict, Ok(Some(verdict)) if verdict.phase == ReleasePhase::Held));
+    let mut verdicts = failed.filter_map(|(group, _)| outcome.workload(group)).map(|own| GuardVerdict::of(own.meta()));
+    let is_held = verdicts.any(|verdict| matches!(verdict, Ok(Some(verdict)) if verdict.phase == RolloutPhase::Held));
 
     let rollback =
         if is_held { ". A service with volumes rolls back only with `x-minipod: {rollback: true}`" } else { "" };

@@ -9,7 +9,7 @@ use minictl_core::objects;
 use minipod_compose::ComposePlan;
 use minipod_proto::annotation_record::RecordError;
 use minipod_proto::container_exits::final_exit;
-use minipod_proto::guarded_rollouts::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::guarded_rollouts::{GuardVerdict, RolloutPhase};
 use minipod_proto::v1::{Container, Object, Pod};
 use minipod_proto::{Kind, Resource, templates};
 
@@ -244,9 +244,9 @@ impl Comparison<'_> {
     /// that is not rolled back.
     fn mounts_with_data(&self, workload: &Object) -> Result<Vec<PersistentMount>, RecordError> {
         let mut mounts = last_good_revision(workload, self.sets)?.map(persistent_mounts).unwrap_or_default();
-        let phase = ReleaseVerdict::of(workload.meta())?.map(|verdict| verdict.phase);
+        let phase = GuardVerdict::of(workload.meta())?.map(|verdict| verdict.phase);
 
-        if phase != Some(ReleasePhase::RolledBack) {
+        if phase != Some(RolloutPhase::RolledBack) {
             for mount in persistent_mounts(workload) {
                 if !mounts.contains(&mount) {
                     mounts.push(mount);

@@ -7,7 +7,7 @@ use minipod_api_types::revision_record::{FAILED_AS, NUMBER, has_served, pins_of,
 use minipod_api_types::{ControllerRevision, DecodedObject, ReplicaSet};
 use minipod_kube_schema::{elements, text};
 use minipod_proto::Kind;
-use minipod_proto::guarded_rollouts::{ReleaseVerdict, is_guarded};
+use minipod_proto::guarded_rollouts::{GuardVerdict, is_guarded};
 use minipod_proto::sidecars::Sidecar;
 use minipod_proto::v1::{Object, ObjectMeta, Time};
 use serde::Serialize;
@@ -80,7 +80,7 @@ pub async fn history(connection: &Connection, workload: &OneObjectArgs, output: 
         return print(&sidecar::history(&sidecar.status, minipod_clock::now().into()).render(true));
     }
 
-    let verdict = ReleaseVerdict::of(object.meta())?;
+    let verdict = GuardVerdict::of(object.meta())?;
     let mut entries = Vec::new();
     let mut previous = ObjectMeta::default();
     for Revision { number, template, cause, holder } in list(connection, kind, &object).await? {
@@ -142,7 +142,7 @@ fn pinned_image(image: &str, pins: &ImagePins, output: JsonArgs) -> String {
     }
 }
 
-fn rollout_status(verdict: &ReleaseVerdict, set: &ObjectMeta) -> Option<String> {
+fn rollout_status(verdict: &GuardVerdict, set: &ObjectMeta) -> Option<String> {
     match &set.name {
         name if *name == verdict.set => Some(verdict.phase.reason().to_owned()),
         name if *name == verdict.stable => Some("LastGood".to_owned()),

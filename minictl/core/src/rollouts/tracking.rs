@@ -3,7 +3,7 @@
 
 use minipod_api_types::rollout_sources::SourceTable;
 use minipod_proto::Kind;
-use minipod_proto::guarded_rollouts::ReleaseVerdict;
+use minipod_proto::guarded_rollouts::GuardVerdict;
 use minipod_proto::v1::{LogsRequest, Object};
 
 use crate::connection::Connection;
@@ -50,7 +50,7 @@ impl OutdatedStatus {
 /// are none, or if the user may not read them.
 pub async fn last_lines(connection: &Connection, deployment: &Object) -> Vec<String> {
     // The caller's message about the failure says if the record is unreadable.
-    let Ok(Some(verdict)) = ReleaseVerdict::of(deployment.meta()) else { return Vec::new() };
+    let Ok(Some(verdict)) = GuardVerdict::of(deployment.meta()) else { return Vec::new() };
     let Some(pod) = verdict.failed_pod.filter(|_| verdict.phase.has_failed()) else { return Vec::new() };
     quoted_log(connection, pod.last_lines_request(&deployment.meta().namespace), &pod.container).await
 }

@@ -7,7 +7,7 @@ use minipod_api_types::image_pins::is_pinnable;
 use minipod_api_types::revision_choice::has_same_content;
 use minipod_api_types::revision_record::RevisionRecord;
 use minipod_api_types::rollout_sources::{ABSENT, SourceName, SourceTable};
-use minipod_proto::guarded_rollouts::{FailureKind, ReleasePhase, ReleaseVerdict, is_guarded};
+use minipod_proto::guarded_rollouts::{FailureKind, GuardVerdict, RolloutPhase, is_guarded};
 use minipod_proto::references::{Reference, references};
 use minipod_proto::v1::{Object, Pod, Secret};
 use minipod_proto::{Kind, Resource, images, templates};
@@ -26,7 +26,7 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
     }
 
     // The first line of the explanation says if the record is unreadable.
-    let Ok(verdict) = ReleaseVerdict::of(deployment.meta()) else { return };
+    let Ok(verdict) = GuardVerdict::of(deployment.meta()) else { return };
     let verdict = verdict.unwrap_or_default();
 
     let mut more = tracking::last_lines(connection, deployment).await;
@@ -61,10 +61,10 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
     }
     if let Some(Ok(newest)) = record {
         more.extend(newer_loads(connection, deployment, &newest).await);
-        if verdict.phase == ReleasePhase::RolledBack && verdict.cause_kind == Some(FailureKind::ImageRejected) {
+        if verdict.phase == RolloutPhase::RolledBack && verdict.cause_kind == Some(FailureKind::ImageRejected) {
             more.extend(late_loads(connection, deployment, &newest).await);
         }
-        if verdict.phase == ReleasePhase::Released && !guarded_rollout::awaits_changes(deployment) {
+        if verdict.phase == RolloutPhase::Released && !guarded_rollout::awaits_changes(deployment) {
             more.extend(newer_config_maps(connection, deployment, &newest).await);
         }
     }
@@ -105,7 +105,7 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
 async fn earlier_contents(
     connection: &Connection,
     namespace: &str,
-    verdict: &ReleaseVerdict,
+    verdict: &GuardVerdict,
     changed: Vec<(SourceName, String)>,
 ) -> Option<String> {
     let mut remaining = Vec::new();

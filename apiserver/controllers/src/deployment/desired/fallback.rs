@@ -8,7 +8,7 @@
 use minipod_api_types::rollout_sources::SourceTable;
 use minipod_proto::{
     Kind,
-    guarded_rollouts::{ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{GuardVerdict, RolloutPhase},
 };
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +35,7 @@ pub(super) struct FallbackState {
 struct Fallback {
     revision: ChosenRevision,
     /// The desired revision's verdict, which applies again once the fallback has passed.
-    failure: ReleaseVerdict,
+    failure: GuardVerdict,
 }
 
 impl FallbackState {
@@ -68,7 +68,7 @@ impl DesiredRevision {
 
     /// Ends a fallback that has passed. Clients never see it as a success, because the spec still does not run.
     pub fn conclude_fallback(&mut self, rollout: &mut GuardedRollout) {
-        if rollout.phase() == ReleasePhase::Released
+        if rollout.phase() == RolloutPhase::Released
             && let Some(fallback) = self.fallback.active.take()
         {
             rollout.return_to_failure(fallback.failure);
@@ -121,7 +121,7 @@ impl RevisionChooser<'_> {
         }
 
         // A failure whose kind is unknown starts no rollout.
-        if self.verdict.phase == ReleasePhase::Waiting
+        if self.verdict.phase == RolloutPhase::Waiting
             && self.verdict.cause_kind.is_some()
             && self.verdict.set == next.target().set
         {
@@ -148,7 +148,7 @@ impl RevisionChooser<'_> {
     fn is_fallback_due(&self, desired: &DesiredRevision) -> bool {
         let spec = self.deployment.spec();
         let has_rolled_back = self.verdict.set == desired.target().set
-            && matches!(self.verdict.phase, ReleasePhase::RolledBack | ReleasePhase::Waiting);
+            && matches!(self.verdict.phase, RolloutPhase::RolledBack | RolloutPhase::Waiting);
         has_rolled_back && !is_empty(&desired.fallback.untried_sources) && !spec.paused && spec.replicas > 0
     }
 }

@@ -18,7 +18,7 @@ use minipod_api_types::{
 use minipod_proto::{
     Kind,
     annotation_record::{AnnotationRecord, RecordError},
-    guarded_rollouts::{ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{GuardVerdict, RolloutPhase},
     v1::ObjectMeta,
 };
 use serde::{Deserialize, Serialize};
@@ -63,7 +63,7 @@ impl AnnotationRecord for DesiredRevision {
 
 impl DesiredRevision {
     /// The stored choice. It is void unless the verdict is about its target.
-    pub fn stored(deployment: &ObjectMeta, verdict: &ReleaseVerdict) -> Result<Option<DesiredRevision>, RecordError> {
+    pub fn stored(deployment: &ObjectMeta, verdict: &GuardVerdict) -> Result<Option<DesiredRevision>, RecordError> {
         Ok(DesiredRevision::read(deployment)?.filter(|stored| verdict.set == stored.target().set))
     }
 
@@ -94,7 +94,7 @@ pub(super) struct RevisionChooser<'a> {
     pub sets: &'a [&'a StoredReplicaSet],
     pub sources: &'a WantedSources,
     /// The stored verdict; the default if the guard is new.
-    pub verdict: &'a ReleaseVerdict,
+    pub verdict: &'a GuardVerdict,
     pub view: &'a dyn ClusterView,
 }
 
@@ -278,7 +278,7 @@ impl<'a> RevisionChooser<'a> {
     fn serving_pins(&self, previous: &DesiredRevision) -> ImagePins {
         let phase = self.verdict.phase;
         let has_rolled_back = previous.is_falling_back()
-            || matches!(phase, ReleasePhase::GoingBack | ReleasePhase::RolledBack | ReleasePhase::Waiting);
+            || matches!(phase, RolloutPhase::GoingBack | RolloutPhase::RolledBack | RolloutPhase::Waiting);
 
         let mut pins = self.stable_pins();
         if !has_rolled_back {

@@ -15,9 +15,8 @@ use minipod_proto::{
     Kind, Resource,
     annotation_record::AnnotationRecord,
     guarded_rollouts::{
-        RECORD,
-        ReleasePhase::{Released, RolledBack, Waiting},
-        ReleaseVerdict,
+        GuardVerdict, RECORD,
+        RolloutPhase::{Released, RolledBack, Waiting},
     },
     v1::{Object, Pod, object},
 };
@@ -152,8 +151,8 @@ impl App {
         self.cluster.context().view.get(kind, &format!("default/{name}")).expect(name)
     }
 
-    fn verdict(&self) -> ReleaseVerdict {
-        ReleaseVerdict::of(self.get(Kind::Deployment, "a").meta()).expect("a readable record").expect("a verdict")
+    fn verdict(&self) -> GuardVerdict {
+        GuardVerdict::of(self.get(Kind::Deployment, "a").meta()).expect("a readable record").expect("a verdict")
     }
 
     fn history(&self) -> RevisionHistory {
@@ -337,7 +336,7 @@ fn a_new_password_reaches_the_pods_while_an_edit_keeps_failing() {
         app.cluster.after_writes = Some(Box::new(|cluster| {
             let deployment = cluster.context().view.get(Kind::Deployment, "default/a").expect("the Deployment");
             assert_ne!(
-                ReleaseVerdict::of(deployment.meta()).expect("a readable record").expect("a verdict").phase,
+                GuardVerdict::of(deployment.meta()).expect("a readable record").expect("a verdict").phase,
                 Released
             );
         }));
@@ -472,7 +471,7 @@ fn a_lost_choice_does_not_repeat_a_failure_whose_replica_set_is_gone() {
     // A name without the pins.
     let template = Deployment::of(&app.get(Kind::Deployment, "a")).spec.template;
     let set = format!("a-{}", hash_for_name(&format!("{template}{}0", failed.copies), 10));
-    let stored = ReleaseVerdict { set, cause_kind: None, ..app.verdict() };
+    let stored = GuardVerdict { set, cause_kind: None, ..app.verdict() };
     assert_adoption_keeps(&mut app, &stored);
 }
 
@@ -482,12 +481,12 @@ fn a_lost_choice_does_not_give_a_failed_secret_to_a_waiting_deployment() {
     app.set_password("bad").set_label("a").settle();
     app.cluster.set_phase(&app.cluster.names("Pod"), "Running");
 
-    let stored = ReleaseVerdict { phase: Waiting, cause_kind: None, retry_at_ms: None, ..app.verdict() };
+    let stored = GuardVerdict { phase: Waiting, cause_kind: None, retry_at_ms: None, ..app.verdict() };
     assert_adoption_keeps(&mut app, &stored);
 }
 
 /// Gives the Deployment only a verdict, and no desired revision.
-fn assert_adoption_keeps(app: &mut App, stored: &ReleaseVerdict) {
+fn assert_adoption_keeps(app: &mut App, stored: &GuardVerdict) {
     let pods = app.cluster.names("Pod");
     let patch = json!({"metadata": {"annotations": {DESIRED: null, RECORD: json!(stored).to_string()}}});
     app.patch(&patch.to_string()).settle();

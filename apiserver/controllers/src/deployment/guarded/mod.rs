@@ -40,7 +40,7 @@ use minipod_api_types::{image_pins::ImagePins, revision_record::FAILED_AS};
 use minipod_proto::{
     Kind,
     annotation_record::AnnotationRecord,
-    guarded_rollouts::{READY_LIMIT, RECORD, ReleasePhase, ReleaseSettings, ReleaseVerdict},
+    guarded_rollouts::{GuardSettings, GuardVerdict, READY_LIMIT, RECORD, RolloutPhase},
     v1::ObjectMeta,
 };
 pub(crate) use pull_first::wanted_images;
@@ -83,7 +83,7 @@ impl GuardedRollout {
         context: &PlanContext,
         plan: &mut ControllerPlan,
     ) -> Option<GuardedRollout> {
-        let settings = ReleaseSettings::of(deployment.meta())?;
+        let settings = GuardSettings::of(deployment.meta())?;
         let mut counts: Vec<PodCounts> = sets.iter().map(|set| true_counts(set, context, plan)).collect();
         let facts = phases::PhaseInputs { deployment, settings, sets, counts: &counts, context };
         let (next, findings) = facts.next(stored.clone(), wanted(), plan);
@@ -110,12 +110,12 @@ impl GuardedRollout {
 
     /// Replaces the verdict of a rollout that has passed by that of an earlier one, which remains rolled back. The
     /// back-off of its retry starts again.
-    pub fn return_to_failure(&mut self, failure: ReleaseVerdict) {
+    pub fn return_to_failure(&mut self, failure: GuardVerdict) {
         let stable = self.next.verdict.stable.clone();
         self.next.progress.is_transient =
             failure.retry_at_ms.is_some() || failure.cause_kind.is_some_and(|kind| kind.is_transient());
-        self.next.verdict = ReleaseVerdict {
-            phase: ReleasePhase::RolledBack,
+        self.next.verdict = GuardVerdict {
+            phase: RolloutPhase::RolledBack,
             stable,
             no_way_back: String::new(),
             retry_at_ms: None,
@@ -123,13 +123,13 @@ impl GuardedRollout {
         };
     }
 
-    pub fn phase(&self) -> ReleasePhase {
+    pub fn phase(&self) -> RolloutPhase {
         self.next.verdict.phase
     }
 
     /// Whether no pod may be replaced yet, although no node is pulling.
     pub fn awaits_preflight(&self) -> bool {
-        self.awaits_images && self.phase() == ReleasePhase::Watching && self.next.verdict.waits_for.is_none()
+        self.awaits_images && self.phase() == RolloutPhase::Watching && self.next.verdict.waits_for.is_none()
     }
 
     /// Whether the plan changes the record. If so, the ReplicaSets are updated only in the next pass, so that they
@@ -147,9 +147,9 @@ impl GuardedRollout {
     /// that revision again.
     pub fn rollback_target(&self, sets: &[StoredReplicaSet], is_paused: bool) -> Option<usize> {
         let goes_back = match self.phase() {
-            ReleasePhase::GoingBack | ReleasePhase::RolledBack | ReleasePhase::Waiting => true,
-            ReleasePhase::Watching => !is_paused && self.next.verdict.set == self.next.verdict.stable,
-            ReleasePhase::Released | ReleasePhase::Held | ReleasePhase::Failed => false,
+            RolloutPhase::GoingBack | RolloutPhase::RolledBack | RolloutPhase::Waiting => true,
+            RolloutPhase::Watching => !is_paused && self.next.verdict.set == self.next.verdict.stable,
+            RolloutPhase::Released | RolloutPhase::Held | RolloutPhase::Failed => false,
         };
         sets.iter().position(|set| goes_back && self.is_stable(set))
     }
@@ -159,11 +159,11 @@ impl GuardedRollout {
 pub(super) fn can_withdraw(deployment: &ObjectMeta) -> bool {
     let Ok(Some(record)) = RolloutRecord::read(deployment) else { return false };
     if record.verdict.phase.has_failed() {
-        return record.verdict.phase == ReleasePhase::RolledBack && record.progress.is_transient;
+        return record.verdict.phase == RolloutPhase::RolledBack && record.progress.is_transient;
     }
 
     record.unstarted.is_some_and(|pods| pods.is_empty())
-        || ReleaseSettings::of(deployment).is_some_and(|settings| settings.goes_back_with_claims)
+        || GuardSettings::of(deployment).is_some_and(|settings| settings.goes_back_with_claims)
 }
 
 /// Writes the record into the annotations of a Deployment, or removes it.

@@ -13,7 +13,7 @@
 use minipod_api_types::image_pins::ImagePins;
 use minipod_proto::{
     Kind, Resource, claims, container_exits,
-    guarded_rollouts::{FailureKind, MAX_RETRIES, ReleasePhase, ReleaseSettings, RolloutWait},
+    guarded_rollouts::{FailureKind, GuardSettings, MAX_RETRIES, RolloutPhase, RolloutWait},
     templates,
 };
 
@@ -51,7 +51,7 @@ pub(super) struct PassFindings {
 /// The inputs of the decision.
 pub(super) struct PhaseInputs<'a> {
     pub deployment: &'a StoredDeployment,
-    pub settings: ReleaseSettings,
+    pub settings: GuardSettings,
     pub sets: &'a [StoredReplicaSet],
     /// The pod counts, in the order of `sets`.
     pub counts: &'a [PodCounts],
@@ -73,7 +73,7 @@ impl<'a> PhaseInputs<'a> {
 
         // A Deployment without replicas has verified nothing, so its next pods are observed.
         let lacks_verification =
-            record.verdict.phase == ReleasePhase::Released && record.is_unverified(&wanted) && self.replicas() > 0;
+            record.verdict.phase == RolloutPhase::Released && record.is_unverified(&wanted) && self.replicas() > 0;
         if record.verdict.set != wanted || lacks_verification {
             if record.is_settled() && self.needs_permission(&record) {
                 record.unstarted = Some(UnstartedPods::none_since(self.context.now));
@@ -89,17 +89,17 @@ impl<'a> PhaseInputs<'a> {
         let mut findings = PassFindings { lacks_finalizers, ..PassFindings::default() };
 
         match record.verdict.phase {
-            ReleasePhase::Released => {}
-            ReleasePhase::Watching => {
+            RolloutPhase::Released => {}
+            RolloutPhase::Watching => {
                 if self.pull(&mut record, &mut findings, plan) {
                     findings.is_evaluating = self.watch(&mut record, plan);
                 }
             }
-            ReleasePhase::Held | ReleasePhase::Failed => self.hold(&mut record, plan),
-            _ if record.verdict.stable.is_empty() => self.enter(ReleasePhase::Failed, &mut record),
+            RolloutPhase::Held | RolloutPhase::Failed => self.hold(&mut record, plan),
+            _ if record.verdict.stable.is_empty() => self.enter(RolloutPhase::Failed, &mut record),
             _ if record.progress.awaits_final_statuses => self.stop_unstarted(&mut record, &unstarted_pods, plan),
-            ReleasePhase::GoingBack | ReleasePhase::Waiting => self.roll_back(&mut record, plan),
-            ReleasePhase::RolledBack => {}
+            RolloutPhase::GoingBack | RolloutPhase::Waiting => self.roll_back(&mut record, plan),
+            RolloutPhase::RolledBack => {}
         }
 
         self.plan_retry(&mut record, plan);
@@ -159,22 +159,22 @@ impl<'a> PhaseInputs<'a> {
         let stable = finished.or(serving.min_by_key(|set| number(set, REVISION))).map_or("", |set| set.name());
         let mut record = RolloutRecord::begin(stable.to_owned(), stable.to_owned(), self.context.now);
         if finished.is_some() {
-            self.enter(ReleasePhase::Released, &mut record);
+            self.enter(RolloutPhase::Released, &mut record);
         }
 
         record
     }
 
     /// Enters a phase, and resets the previous phase's timers.
-    fn enter(&self, phase: ReleasePhase, record: &mut RolloutRecord) {
+    fn enter(&self, phase: RolloutPhase, record: &mut RolloutRecord) {
         let RolloutProgress { proved, could_not_start, needs_pull, is_transient, retry_after_s, .. } = record.progress;
         let for_retry = RolloutProgress { is_transient, retry_after_s, ..RolloutProgress::default() };
         let since_ms = self.context.now.unix_ms();
 
         record.verdict.phase = phase;
         record.progress = match phase {
-            ReleasePhase::Released => RolloutProgress::default(),
-            ReleasePhase::RolledBack => for_retry,
+            RolloutPhase::Released => RolloutProgress::default(),
+            RolloutPhase::RolledBack => for_retry,
             _ => RolloutProgress { since_ms, proved, could_not_start, needs_pull, ..for_retry },
         };
     }
@@ -189,7 +189,7 @@ impl<'a> PhaseInputs<'a> {
 
     /// Why a rollback could not restore what the stable revision has served.
     fn why_no_way_back(&self, record: &RolloutRecord) -> Option<String> {
-        if record.verdict.phase == ReleasePhase::Released || record.verdict.set == record.verdict.stable {
+        if record.verdict.phase == RolloutPhase::Released || record.verdict.set == record.verdict.stable {
             return None;
         }
 
@@ -203,16 +203,16 @@ impl<'a> PhaseInputs<'a> {
     }
 
     /// The phase that follows a failure.
-    fn after_failure(&self, record: &RolloutRecord) -> ReleasePhase {
-        let Some((stable, _)) = self.find(&record.verdict.stable) else { return ReleasePhase::Failed };
+    fn after_failure(&self, record: &RolloutRecord) -> RolloutPhase {
+        let Some((stable, _)) = self.find(&record.verdict.stable) else { return RolloutPhase::Failed };
         if self.is_untouched(record) {
-            ReleasePhase::GoingBack
+            RolloutPhase::GoingBack
         } else if stable.spec().replicas < self.replicas().max(1) && self.why_no_way_back(record).is_some() {
-            ReleasePhase::Failed
+            RolloutPhase::Failed
         } else if record.unstarted.is_none() && self.needs_permission(record) {
-            ReleasePhase::Held
+            RolloutPhase::Held
         } else {
-            ReleasePhase::GoingBack
+            RolloutPhase::GoingBack
         }
     }
 
@@ -220,7 +220,7 @@ impl<'a> PhaseInputs<'a> {
         let phase = self.after_failure(record);
         self.enter(phase, record);
         record.progress.awaits_final_statuses =
-            phase == ReleasePhase::GoingBack && self.needs_permission(record) && !self.is_untouched(record);
+            phase == RolloutPhase::GoingBack && self.needs_permission(record) && !self.is_untouched(record);
     }
 
     fn fail(&self, failure: RolloutFailure, record: &mut RolloutRecord) {
@@ -322,7 +322,7 @@ impl<'a> PhaseInputs<'a> {
             let after_failure = self.after_failure(record);
             // Failing fast helps only if a rollback is possible, and brings back pods that serve.
             let fails_fast =
-                after_failure == ReleasePhase::GoingBack && (record.replaces_running || !self.may_stay_exited());
+                after_failure == RolloutPhase::GoingBack && (record.replaces_running || !self.may_stay_exited());
             let of_start = if fails_fast { 0 } else { ALLOWED_STARTUP_EXITS };
             let owned = self.pods_of(&name, record);
             let evaluation = self.evaluation(&name, &owned, record.progress.forgiven_exits.max(of_start), record);
@@ -349,7 +349,7 @@ impl<'a> PhaseInputs<'a> {
             if needs_proof {
                 record.verdict.stable = name;
             }
-            self.enter(ReleasePhase::Released, record);
+            self.enter(RolloutPhase::Released, record);
         }
 
         is_evaluating
@@ -405,7 +405,7 @@ impl<'a> PhaseInputs<'a> {
             FinalStatuses::Pending => {}
             FinalStatuses::NoneStarted => {
                 record.unstarted = Some(UnstartedPods::none_since(self.context.now));
-                self.enter(ReleasePhase::GoingBack, record);
+                self.enter(RolloutPhase::GoingBack, record);
             }
             FinalStatuses::Uncertain => {
                 record.unstarted = None;
@@ -418,18 +418,18 @@ impl<'a> PhaseInputs<'a> {
         let stable = record.verdict.stable.clone();
         let ready = self.find(&stable).map_or(0, |(_, counts)| counts.ready);
         let serves_alone = ready >= self.replicas().min(1) && self.is_alone(&stable);
-        if record.verdict.phase == ReleasePhase::Waiting {
+        if record.verdict.phase == RolloutPhase::Waiting {
             let may_retry = record.verdict.retries < MAX_RETRIES && !self.is_abandoned_update(&record.verdict);
             if serves_alone && ready > 0 && record.progress.could_not_start && may_retry {
                 record.retry(self.context.now);
             } else if serves_alone {
-                self.enter(ReleasePhase::RolledBack, record);
+                self.enter(RolloutPhase::RolledBack, record);
             }
         } else if serves_alone && ready >= self.replicas() {
-            self.enter(ReleasePhase::RolledBack, record);
+            self.enter(RolloutPhase::RolledBack, record);
         } else if let Some(fault) = self.fault_of_stable(record, plan) {
             record.progress.could_not_start &= !fault.has_run;
-            self.enter(if serves_alone { ReleasePhase::RolledBack } else { ReleasePhase::Waiting }, record);
+            self.enter(if serves_alone { RolloutPhase::RolledBack } else { RolloutPhase::Waiting }, record);
             record.progress.stable_cause = if serves_alone { String::new() } else { fault.cause };
         }
     }

@@ -4,7 +4,7 @@
 
 use minipod_proto::{
     annotation_record::AnnotationRecord,
-    guarded_rollouts::{RECORD, ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{GuardVerdict, RECORD, RolloutPhase},
     v1::Time,
 };
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,7 @@ use crate::PlanContext;
 pub(crate) struct RolloutRecord {
     /// The part that clients read.
     #[serde(flatten)]
-    pub verdict: ReleaseVerdict,
+    pub verdict: GuardVerdict,
     #[serde(default, skip_serializing_if = "is_default")]
     pub progress: RolloutProgress,
     /// `None` if a revision other than the stable one may have written to the volumes, or if there are none. It outlives
@@ -90,7 +90,7 @@ impl RolloutRecord {
     pub fn begin(set: String, stable: String, now: Time) -> RolloutRecord {
         let needs_pull = set != stable;
         RolloutRecord {
-            verdict: ReleaseVerdict { set, stable, ..ReleaseVerdict::default() },
+            verdict: GuardVerdict { set, stable, ..GuardVerdict::default() },
             progress: RolloutProgress { since_ms: now.unix_ms(), needs_pull, ..RolloutProgress::default() },
             unstarted: None,
             replaces_running: false,
@@ -113,7 +113,7 @@ impl RolloutRecord {
 
     /// Whether the stable revision is the wanted one, and has replaced all others.
     pub fn is_settled(&self) -> bool {
-        self.verdict.phase == ReleasePhase::Released && self.verdict.set == self.verdict.stable
+        self.verdict.phase == RolloutPhase::Released && self.verdict.set == self.verdict.stable
     }
 
     /// Whether the ReplicaSet with this name is the new one, and has not passed its observation period.

@@ -1,7 +1,9 @@
 //! Reports the state of a guarded rollout in the Deployment's conditions and events. Such a rollout (`release` in the
 //! API) observes each new pod, and returns to the last good (*stable*) ReplicaSet if one fails.
 
-use minipod_proto::guarded_rollouts::{BACK_WITH_CLAIMS, CONDITION, FailureKind, MAX_RETRIES, ReleasePhase, RolloutWait};
+use minipod_proto::guarded_rollouts::{
+    BACK_WITH_CLAIMS, CONDITION, FailureKind, MAX_RETRIES, RolloutPhase, RolloutWait,
+};
 
 use super::GuardedRollout;
 use crate::{Conditions, ControllerPlan};
@@ -13,7 +15,7 @@ impl GuardedRollout {
     /// Deployment does not count.
     pub fn is_transition(&self) -> bool {
         let next = &self.next.verdict;
-        self.stored.as_ref().map_or(next.phase != ReleasePhase::Released, |stored| {
+        self.stored.as_ref().map_or(next.phase != RolloutPhase::Released, |stored| {
             (stored.verdict.phase, &stored.verdict.set) != (next.phase, &next.set)
                 || stored.progress.needs_pull != self.next.progress.needs_pull
         })
@@ -25,10 +27,10 @@ impl GuardedRollout {
         let set = &verdict.set;
         let mut sentences = Vec::new();
         match verdict.phase {
-            ReleasePhase::Watching if *set == verdict.stable => return format!("the pods return to replica set {set}"),
-            ReleasePhase::Released if *set == verdict.stable => return format!("replica set {set} is released"),
-            ReleasePhase::Released => return format!("replica set {set} is observed when it gets pods"),
-            ReleasePhase::Watching => sentences.push(self.activity()),
+            RolloutPhase::Watching if *set == verdict.stable => return format!("the pods return to replica set {set}"),
+            RolloutPhase::Released if *set == verdict.stable => return format!("replica set {set} is released"),
+            RolloutPhase::Released => return format!("replica set {set} is observed when it gets pods"),
+            RolloutPhase::Watching => sentences.push(self.activity()),
             _ => {
                 sentences.push(format!("replica set {set} has failed: {}", verdict.cause.trim_end_matches('.')));
                 sentences.push(self.consequence());
@@ -63,23 +65,23 @@ impl GuardedRollout {
             );
 
         match verdict.phase {
-            ReleasePhase::GoingBack if progress.awaits_final_statuses => {
+            RolloutPhase::GoingBack if progress.awaits_final_statuses => {
                 "Its pods stop, and it rolls back if none of their containers has started".to_owned()
             }
-            ReleasePhase::GoingBack | ReleasePhase::RolledBack if !verdict.no_way_back.is_empty() => {
+            RolloutPhase::GoingBack | RolloutPhase::RolledBack if !verdict.no_way_back.is_empty() => {
                 format!("The remaining pods of replica set {stable} stay")
             }
-            ReleasePhase::GoingBack | ReleasePhase::RolledBack if progress.needs_pull || has_failed_before_pods => {
+            RolloutPhase::GoingBack | RolloutPhase::RolledBack if progress.needs_pull || has_failed_before_pods => {
                 format!("It has replaced no pod, and replica set {stable} is kept")
             }
-            ReleasePhase::GoingBack => format!("The pods return to replica set {stable}"),
-            ReleasePhase::RolledBack => format!("The pods have returned to replica set {stable}"),
-            ReleasePhase::Held => format!(
+            RolloutPhase::GoingBack => format!("The pods return to replica set {stable}"),
+            RolloutPhase::RolledBack => format!("The pods have returned to replica set {stable}"),
+            RolloutPhase::Held => format!(
                 "It does not roll back, because {} may have changed the data in its claims. The annotation \
                  {BACK_WITH_CLAIMS}=true allows that",
                 if progress.could_not_start { "it or an earlier rollout" } else { "it" }
             ),
-            ReleasePhase::Waiting => {
+            RolloutPhase::Waiting => {
                 let cause = progress.stable_cause.trim_end_matches('.');
                 format!("Replica set {stable} does not start either, and goes on trying: {cause}")
             }
@@ -100,9 +102,9 @@ impl GuardedRollout {
         let retries = verdict.retries;
         match verdict.phase {
             _ if verdict.retry_at_ms.is_some() => Some(format!("Retry {} of {MAX_RETRIES} follows", retries + 1)),
-            ReleasePhase::Watching if retries > 0 => Some(format!("This is retry {retries} of {MAX_RETRIES}")),
-            ReleasePhase::RolledBack => Some(RETRY.to_owned()),
-            ReleasePhase::Held | ReleasePhase::Failed if self.next.progress.needs_pull => Some(RETRY.to_owned()),
+            RolloutPhase::Watching if retries > 0 => Some(format!("This is retry {retries} of {MAX_RETRIES}")),
+            RolloutPhase::RolledBack => Some(RETRY.to_owned()),
+            RolloutPhase::Held | RolloutPhase::Failed if self.next.progress.needs_pull => Some(RETRY.to_owned()),
             _ => None,
         }
     }
@@ -112,8 +114,8 @@ impl GuardedRollout {
         let phase = self.phase();
         let message = self.message();
         let status = match phase {
-            ReleasePhase::Watching => "Unknown",
-            ReleasePhase::Released => "True",
+            RolloutPhase::Watching => "Unknown",
+            RolloutPhase::Released => "True",
             _ => "False",
         };
         conditions.set(CONDITION, status, phase.reason(), &message);
@@ -127,8 +129,8 @@ impl GuardedRollout {
 
         match phase {
             _ if !self.is_transition() => {}
-            ReleasePhase::Watching => {}
-            ReleasePhase::Released | ReleasePhase::RolledBack => plan.events.push((phase.reason(), message)),
+            RolloutPhase::Watching => {}
+            RolloutPhase::Released | RolloutPhase::RolledBack => plan.events.push((phase.reason(), message)),
             _ => plan.warning = Some(("ReleaseFailed", message)),
         }
     }

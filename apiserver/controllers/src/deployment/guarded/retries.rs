@@ -8,7 +8,7 @@ use minipod_api_types::{
 };
 use minipod_proto::{
     Kind,
-    guarded_rollouts::{CONDITION, FailureKind, MAX_RETRIES, ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{CONDITION, FailureKind, GuardVerdict, MAX_RETRIES, RolloutPhase},
     v1::Time,
 };
 
@@ -23,7 +23,7 @@ use crate::{ControllerPlan, SharedObject, pods, rollout_analysis::ALLOWED_STARTU
 const BACK_OFF_S: [i64; MAX_RETRIES as usize] = [10, 60, 300];
 
 /// Whether a failure may still be retried. One whose kind is unknown stays.
-pub(super) fn has_retries_left(verdict: &ReleaseVerdict) -> bool {
+pub(super) fn has_retries_left(verdict: &GuardVerdict) -> bool {
     verdict.cause_kind.is_some() && verdict.retries < MAX_RETRIES
 }
 
@@ -49,7 +49,7 @@ impl PhaseInputs<'_> {
 
     /// Whether the failed rollout is an automatic image update that gets no further attempt. It gets one only if its
     /// failure says nothing about the image, and if it needed no backup: the old pods have kept writing since.
-    pub(super) fn is_abandoned_update(&self, verdict: &ReleaseVerdict) -> bool {
+    pub(super) fn is_abandoned_update(&self, verdict: &GuardVerdict) -> bool {
         let updates = match UpdateRecord::of(self.deployment.meta()) {
             Ok(Some(updates)) => updates,
             Ok(None) => return false,
@@ -70,12 +70,12 @@ impl PhaseInputs<'_> {
 
         let progress = &record.progress;
         match record.verdict.phase {
-            ReleasePhase::Watching | ReleasePhase::Released | ReleasePhase::GoingBack => false,
+            RolloutPhase::Watching | RolloutPhase::Released | RolloutPhase::GoingBack => false,
             // Pods that exist keep trying by themselves.
-            ReleasePhase::Held | ReleasePhase::Failed => progress.needs_pull && progress.is_transient,
+            RolloutPhase::Held | RolloutPhase::Failed => progress.needs_pull && progress.is_transient,
             // If neither revision could start, the last retry is saved for the moment when the stable one does.
-            ReleasePhase::Waiting => !progress.could_not_start || record.verdict.retries + 1 < MAX_RETRIES,
-            ReleasePhase::RolledBack => progress.is_transient || is_scheduled || self.is_stable_failing(record, plan),
+            RolloutPhase::Waiting => !progress.could_not_start || record.verdict.retries + 1 < MAX_RETRIES,
+            RolloutPhase::RolledBack => progress.is_transient || is_scheduled || self.is_stable_failing(record, plan),
         }
     }
 
@@ -136,14 +136,14 @@ impl PhaseInputs<'_> {
 
     /// The ConfigMaps and Secrets of a guarded Deployment whose rollout is running, or has succeeded since this time.
     fn sources_rolled_out_since(&self, deployment: &SharedObject, since_ms: i64) -> Vec<SourceName> {
-        let Ok(Some(verdict)) = ReleaseVerdict::of(deployment.meta()) else { return Vec::new() };
+        let Ok(Some(verdict)) = GuardVerdict::of(deployment.meta()) else { return Vec::new() };
         let finished = deployment.content::<Deployment>().and_then(|content| {
             content.status.conditions.iter().find(|condition| condition.r#type == CONDITION)?.last_transition_time
         });
 
         let overlaps = match verdict.phase {
-            ReleasePhase::Watching => true,
-            ReleasePhase::Released => finished.is_some_and(|time| time.seconds >= since_ms / 1000),
+            RolloutPhase::Watching => true,
+            RolloutPhase::Released => finished.is_some_and(|time| time.seconds >= since_ms / 1000),
             _ => false,
         };
         if overlaps { self.copies_of(&verdict.set).0.into_keys().collect() } else { Vec::new() }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use minipod_proto::{
     Kind,
-    guarded_rollouts::{ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{GuardVerdict, RolloutPhase},
     v1::Object,
 };
 
@@ -39,10 +39,10 @@ impl WatchedSets {
 
 fn watched_sets(deployment: &Object) -> impl Iterator<Item = String> {
     // No rollout runs while its record is unreadable.
-    let verdict = ReleaseVerdict::of(deployment.meta()).ok().flatten();
+    let verdict = GuardVerdict::of(deployment.meta()).ok().flatten();
     let open = verdict.filter(|verdict| match verdict.phase {
-        ReleasePhase::Released => false,
-        ReleasePhase::RolledBack => has_retries_left(verdict),
+        RolloutPhase::Released => false,
+        RolloutPhase::RolledBack => has_retries_left(verdict),
         _ => true,
     });
     let names = open.into_iter().flat_map(|verdict| [verdict.set, verdict.stable]).filter(|name| !name.is_empty());

@@ -4,7 +4,7 @@ use minipod_api_types::{DaemonSet, Deployment, ReplicaSet, ReplicationController
 use minipod_decisions::{owner::StoredDocument, sleep};
 use minipod_proto::{
     Kind,
-    guarded_rollouts::{self, ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{self, GuardVerdict, RolloutPhase},
     sleep::CannotWake,
 };
 
@@ -57,7 +57,7 @@ fn of_rollout(stored: &StoredDocument, subject: &ProblemObject) -> Option<Findin
 
     let condition = |name: &str| deployment.status.conditions.iter().find(|condition| condition.r#type == name);
     // An unreadable record is a problem of its own.
-    let Ok(verdict) = ReleaseVerdict::of(stored.meta()) else { return None };
+    let Ok(verdict) = GuardVerdict::of(stored.meta()) else { return None };
     let Some(verdict) = verdict.filter(|verdict| verdict.phase.has_failed()) else {
         let late = condition("Progressing").filter(|progress| progress.reason == "ProgressDeadlineExceeded")?;
         let finding =
@@ -66,18 +66,18 @@ fn of_rollout(stored: &StoredDocument, subject: &ProblemObject) -> Option<Findin
     };
 
     let consequence = match verdict.phase {
-        ReleasePhase::GoingBack | ReleasePhase::RolledBack if !verdict.no_way_back.is_empty() => {
+        RolloutPhase::GoingBack | RolloutPhase::RolledBack if !verdict.no_way_back.is_empty() => {
             "the remaining old pods stay, but cannot be replaced with the same content"
         }
-        ReleasePhase::GoingBack => "is rolling back to the last good revision",
-        ReleasePhase::RolledBack => "has rolled back to the last good revision",
-        ReleasePhase::Held => "stays because its pods have PVCs",
-        ReleasePhase::Waiting => "the last good revision does not start either",
+        RolloutPhase::GoingBack => "is rolling back to the last good revision",
+        RolloutPhase::RolledBack => "has rolled back to the last good revision",
+        RolloutPhase::Held => "stays because its pods have PVCs",
+        RolloutPhase::Waiting => "the last good revision does not start either",
         _ => "has no good revision to roll back to",
     };
     let cause = match verdict.phase {
         // After the colon, the cause would read as that of the last good revision.
-        ReleasePhase::Waiting => format!("the rollout has failed ({}), and {consequence}", verdict.cause),
+        RolloutPhase::Waiting => format!("the rollout has failed ({}), and {consequence}", verdict.cause),
         _ => format!("the rollout has failed, and {consequence}: {}", verdict.cause),
     };
     let since = condition(guarded_rollouts::CONDITION).and_then(|released| released.last_transition_time);
@@ -88,7 +88,7 @@ fn of_rollout(stored: &StoredDocument, subject: &ProblemObject) -> Option<Findin
 
     // This phase of a rollout (`release` in the API) can last for weeks, and the running pods are not those that
     // failed.
-    if verdict.phase == ReleasePhase::RolledBack {
+    if verdict.phase == RolloutPhase::RolledBack {
         finding.relation = Relation::Independent;
     }
     Some(finding)

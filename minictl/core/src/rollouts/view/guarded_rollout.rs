@@ -6,7 +6,7 @@ use minipod_api_types::revision_record::{RevisionRequest, pins_of};
 use minipod_api_types::rollout_sources::{self, SourceName, SourceTable};
 use minipod_api_types::{Deployment, DeploymentCondition};
 use minipod_proto::annotation_record::{AnnotationRecord, RecordError};
-use minipod_proto::guarded_rollouts::{self, FailureKind, MAX_RETRIES, ReleasePhase, ReleaseVerdict, RolloutWait};
+use minipod_proto::guarded_rollouts::{self, FailureKind, GuardVerdict, MAX_RETRIES, RolloutPhase, RolloutWait};
 use minipod_proto::v1::{Object, ObjectMeta, Time};
 
 use crate::images::view::short_digest;
@@ -49,11 +49,11 @@ pub fn failure(deployment: &Object) -> Option<String> {
 }
 
 /// The verdict, unless it or a pending request is unreadable.
-fn read_verdict(deployment: &ObjectMeta) -> Result<Option<ReleaseVerdict>, RecordError> {
+fn read_verdict(deployment: &ObjectMeta) -> Result<Option<GuardVerdict>, RecordError> {
     if guarded_rollouts::is_guarded(deployment) {
         RevisionRequest::read(deployment)?;
     }
-    ReleaseVerdict::of(deployment)
+    GuardVerdict::of(deployment)
 }
 
 /// Whether the controller has yet to take up an undo or new image versions. The status is then about the previous
@@ -63,8 +63,8 @@ pub fn has_pending_request(deployment: &ObjectMeta) -> bool {
 }
 
 /// What a rollout is waiting for, apart from pods that are starting.
-pub(crate) fn wait(verdict: &ReleaseVerdict) -> Option<String> {
-    if verdict.phase != ReleasePhase::Watching {
+pub(crate) fn wait(verdict: &GuardVerdict) -> Option<String> {
+    if verdict.phase != RolloutPhase::Watching {
         return None;
     }
 
@@ -82,7 +82,7 @@ pub(crate) fn wait(verdict: &ReleaseVerdict) -> Option<String> {
 
 /// Adds [`wait`] and the number of the retry to the state of a rollout in progress.
 pub(crate) fn with_details(state: String, deployment: &ObjectMeta) -> String {
-    let verdict = match ReleaseVerdict::of(deployment) {
+    let verdict = match GuardVerdict::of(deployment) {
         Ok(Some(verdict)) => verdict,
         Ok(None) => return state,
         Err(error) => return format!("{state}; {error}"),
@@ -90,13 +90,13 @@ pub(crate) fn with_details(state: String, deployment: &ObjectMeta) -> String {
 
     let mut parts = vec![state];
     parts.extend(wait(&verdict));
-    if verdict.phase == ReleasePhase::Watching && verdict.retries > 0 {
+    if verdict.phase == RolloutPhase::Watching && verdict.retries > 0 {
         parts.push(format!("retry {} of {MAX_RETRIES}", verdict.retries));
     }
     parts.join("; ")
 }
 
-fn next_retry(verdict: &ReleaseVerdict) -> Option<String> {
+fn next_retry(verdict: &GuardVerdict) -> Option<String> {
     let time = Time::from_unix_ms(verdict.retry_at_ms?);
     Some(format!("{} of {MAX_RETRIES} at {time}", verdict.retries.saturating_add(1)))
 }
@@ -104,13 +104,13 @@ fn next_retry(verdict: &ReleaseVerdict) -> Option<String> {
 /// The warning that a failure of the rollout in progress could not be rolled back. [`failure`] reports an unreadable
 /// record.
 pub(crate) fn no_way_back(deployment: &ObjectMeta) -> Option<String> {
-    let Ok(Some(verdict)) = ReleaseVerdict::of(deployment) else { return None };
+    let Ok(Some(verdict)) = GuardVerdict::of(deployment) else { return None };
     let is_at_risk = !verdict.phase.has_failed() && !verdict.no_way_back.is_empty();
     is_at_risk.then(|| format!("a rollback cannot bring back the last good revision: {}", verdict.no_way_back))
 }
 
 /// What is wrong with a rollout, as titles and texts for `describe` and the dashboard.
-pub fn problems(verdict: &ReleaseVerdict) -> Vec<(&'static str, String)> {
+pub fn problems(verdict: &GuardVerdict) -> Vec<(&'static str, String)> {
     let mut problems = Vec::new();
     if verdict.phase.has_failed() {
         problems.extend(verdict.cause_kind.and_then(cause_words).map(|words| ("Cause", words.to_owned())));
@@ -140,8 +140,8 @@ fn cause_words(kind: FailureKind) -> Option<&'static str> {
 /// Whether the guarded rollout of the current revision has neither succeeded nor failed yet.
 pub fn is_undecided(deployment: &ObjectMeta) -> bool {
     guarded_rollouts::is_guarded(deployment)
-        && ReleaseVerdict::of(deployment)
-            .is_ok_and(|verdict| verdict.is_none_or(|verdict| verdict.phase == ReleasePhase::Watching))
+        && GuardVerdict::of(deployment)
+            .is_ok_and(|verdict| verdict.is_none_or(|verdict| verdict.phase == RolloutPhase::Watching))
 }
 
 /// The sources whose contents differ between two ReplicaSets, each with the name of its per-revision copy in `old`.
@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn a_rollout_with_an_unreadable_record_is_stuck() {
-        for key in [ReleaseVerdict::KEY, RevisionRequest::KEY] {
+        for key in [GuardVerdict::KEY, RevisionRequest::KEY] {
             let metadata = json!({"name": "web", "annotations": {RELEASE: GUARDED, key: "{"}});
             let json = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata});
             let deployment = Object::from_json(Kind::Deployment, json).expect("a Deployment");

@@ -3,7 +3,7 @@
 use minipod_decisions::node_queries::NodeRequest;
 use minipod_proto::guarded_rollouts::{
     FailureKind,
-    ReleasePhase::{Released, RolledBack},
+    RolloutPhase::{Released, RolledBack},
     RolloutWait,
 };
 

@@ -3,8 +3,8 @@
 
 use minipod_proto::{
     Kind,
+    guarded_rollouts::{RECORD, RolloutPhase},
     image_pins::without_digest,
-    guarded_rollouts::{RECORD, ReleasePhase},
     v1::Object,
 };
 
@@ -91,7 +91,7 @@ fn goes_back(is_killed: bool) {
         }));
 
         let seconds =
-            world.patch(&format!("spec: {{template: {{spec: {{{fields}}}}}}}")).run_until(ReleasePhase::RolledBack);
+            world.patch(&format!("spec: {{template: {{spec: {{{fields}}}}}}}")).run_until(RolloutPhase::RolledBack);
         let verdict = world.verdict();
         assert!(verdict.cause.contains(cause) && !verdict.cause.contains("secret"), "{cause}: {verdict:?}");
         assert!(is_killed || seconds <= most_s, "{cause}: {seconds} s");
@@ -123,7 +123,7 @@ fn a_wrong_config_map_rolls_back() {
     let container = format!("image: app, envFrom: [{{configMapRef: {{name: settings}}}}], {READINESS}");
     for is_killed in [false, true] {
         let mut world = World::new(GUARD, "replicas: 3", &container);
-        world.run_until(ReleasePhase::Released);
+        world.run_until(RolloutPhase::Released);
         let mut last_step = String::new();
         world.fewest_good = usize::MAX;
         if is_killed {
@@ -131,11 +131,11 @@ fn a_wrong_config_map_rolls_back() {
         }
 
         world.cluster.patch("ConfigMap settings", "data: {acts: exits}");
-        world.run_until(ReleasePhase::RolledBack);
+        world.run_until(RolloutPhase::RolledBack);
         assert!(world.verdict().cause.contains("exited with code 1"), "{:?}", world.verdict());
 
         world.cluster.patch("ConfigMap settings", "data: {acts: good-again}");
-        world.run_until(ReleasePhase::Released);
+        world.run_until(RolloutPhase::Released);
         assert!(helm_succeeds(&world.cluster, 3));
         assert_eq!(world.cluster.all("ReplicaSet").len(), 2, "the previous good revision stays");
         assert_eq!(world.fewest_good, 3);
@@ -159,11 +159,11 @@ fn each_strategy_hides_an_unverified_rollout_and_keeps_its_bounds() {
         }));
 
         let is_stepwise = spec.contains("maxSurge: 0") || spec.contains("Limit");
-        world.release(if is_stepwise { "good-but-the-third" } else { "exits" }).run_until(ReleasePhase::RolledBack);
+        world.release(if is_stepwise { "good-but-the-third" } else { "exits" }).run_until(RolloutPhase::RolledBack);
         assert_eq!((world.images(), world.fewest_good), (before, least), "{spec}");
 
         world.cluster.after_writes = None;
-        world.release("good-2").run_until(ReleasePhase::Released);
+        world.release("good-2").run_until(RolloutPhase::Released);
         assert!(kubectl_succeeds(&world.cluster) == Some(true) && helm_succeeds(&world.cluster, for_helm), "{spec}");
         assert_eq!(world.cluster.all("ReplicaSet").len(), if spec.contains("Limit") { 1 } else { 3 }, "{spec}");
     }
@@ -172,7 +172,7 @@ fn each_strategy_hides_an_unverified_rollout_and_keeps_its_bounds() {
 #[test]
 fn a_good_rollout_takes_only_the_time_of_its_observation_periods() {
     let mut first = World::new(GUARD, "replicas: 3", &format!("image: good, {READINESS}"));
-    assert_eq!(first.run_until(ReleasePhase::Released), 5);
+    assert_eq!(first.run_until(RolloutPhase::Released), 5);
     for (annotations, container, seconds) in [
         ("", "image: good-2".to_owned(), 3 * 5),
         ("", format!("image: good-2, {READINESS}"), 3 * 7),
@@ -186,7 +186,7 @@ fn a_good_rollout_takes_only_the_time_of_its_observation_periods() {
         world.patch(&format!("metadata: {{annotations: {{{annotations}}}}}"));
         world.cluster.after_writes = Some(Box::new(|cluster| assert_ne!(kubectl_succeeds(cluster), Some(false))));
         world.patch(&format!("spec: {{template: {{spec: {{containers: [{{name: c, {container}}}]}}}}}}"));
-        assert_eq!((world.run_until(ReleasePhase::Released), world.fewest_good), (seconds, 3), "{container}");
+        assert_eq!((world.run_until(RolloutPhase::Released), world.fewest_good), (seconds, 3), "{container}");
         assert_eq!(world.condition("Progressing")["reason"], "NewReplicaSetAvailable");
         let writes = world.cluster.writes();
         assert_eq!(world.cluster.pass(86_400).writes(), writes);

@@ -2,7 +2,7 @@
 
 use minipod_proto::{
     Resource,
-    guarded_rollouts::ReleasePhase::{Released, RolledBack, Watching},
+    guarded_rollouts::RolloutPhase::{Released, RolledBack, Watching},
     v1::ContainerStatus,
 };
 use serde_json::json;

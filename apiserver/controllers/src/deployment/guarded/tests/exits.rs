@@ -2,7 +2,7 @@
 
 use minipod_proto::{
     container_exits::ANNOTATION,
-    guarded_rollouts::ReleasePhase::{Failed, Held, Released, RolledBack, Watching},
+    guarded_rollouts::RolloutPhase::{Failed, Held, Released, RolledBack, Watching},
 };
 
 use super::world::{CLAIM, GUARD, RECREATE, World, kubectl_succeeds};

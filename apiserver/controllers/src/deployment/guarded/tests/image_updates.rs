@@ -10,7 +10,7 @@ use minipod_proto::{
     Kind,
     annotation_record::AnnotationRecord,
     data_kinds::BackupPlan,
-    guarded_rollouts::{FailureKind, ReleasePhase},
+    guarded_rollouts::{FailureKind, RolloutPhase},
     host_paths::HostPaths,
     sleep::Depth,
 };
@@ -35,7 +35,7 @@ impl World {
         let container = "image: good, volumeMounts: [{name: v, mountPath: /v}]";
         let mut world = World::beside(STORAGE, GUARD, "replicas: 1", container);
         world.patch(&format!("spec: {{template: {{spec: {{volumes: [{{name: v, {source}}}]}}}}}}"));
-        world.run(30).run_until(ReleasePhase::Released);
+        world.run(30).run_until(RolloutPhase::Released);
         world.patch(&format!("metadata: {{annotations: {{{NIGHTLY}}}}}"));
         world.patch(&format!("metadata: {{annotations: {{{settings}}}}}"));
         world
@@ -194,7 +194,7 @@ fn a_failed_digest_is_not_tried_again_even_by_an_edit_and_a_later_one_is() {
     assert_eq!(world.cluster.created(Kind::Pod), pods);
 
     world.patch("spec: {template: {spec: {hostname: edited}}}").run(30);
-    assert_eq!(world.verdict().phase, ReleasePhase::Released);
+    assert_eq!(world.verdict().phase, RolloutPhase::Released);
     assert_eq!(world.cluster.builds(), "good-2");
 }
 
@@ -222,7 +222,7 @@ fn an_update_that_meets_an_outage_is_retried_only_if_it_needs_no_backup() {
             world.finish_backup("Succeeded", "stale");
         }
 
-        world.run_until(ReleasePhase::RolledBack);
+        world.run_until(RolloutPhase::RolledBack);
         assert!(world.verdict().cause_kind.is_some_and(FailureKind::is_transient), "{:?}", world.verdict());
 
         world.cluster.resume("one").resume("two");
@@ -276,7 +276,7 @@ fn an_undone_update_stays_undone_and_keeps_its_backup() {
 fn a_failed_update_with_volumes_gets_no_successor_until_the_user_acts() {
     let mut world = World::updating("", CLAIM);
     world.move_tag("exits").start_next_run().finish_backup("Succeeded", "needed").run(90);
-    assert_eq!(world.verdict().phase, ReleasePhase::Held);
+    assert_eq!(world.verdict().phase, RolloutPhase::Held);
     assert!(world.update_result().message().contains("after backup needed has failed"));
 
     world.move_tag("good-2").after_next_run();
@@ -440,7 +440,7 @@ fn an_update_that_may_have_changed_the_data_continues_after_a_stop() {
         let mut world = World::updating("", CLAIM);
         world.move_tag("good-2").start_next_run().finish_backup("Succeeded", "first").run(4);
         assert!(world.cluster.builds().contains("good-2"));
-        assert_eq!(world.verdict().phase, ReleasePhase::Watching);
+        assert_eq!(world.verdict().phase, RolloutPhase::Watching);
 
         world.patch(&format!("spec: {{{stop}}}")).run(10).cluster.pass(HOUR);
         assert_eq!(world.patch(&format!("spec: {{{resume}}}")).run(60).cluster.builds(), "good-2", "{stop}");

@@ -3,7 +3,7 @@
 
 use minipod_proto::{
     Resource,
-    guarded_rollouts::ReleasePhase::{Failed, Held, Released, RolledBack, Waiting, Watching},
+    guarded_rollouts::RolloutPhase::{Failed, Held, Released, RolledBack, Waiting, Watching},
     sleep::Depth,
 };
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use minipod_decisions::node_queries::{NodeQueryErrorKind, NodeRequest};
 use minipod_proto::guarded_rollouts::{
     FailureKind,
-    ReleasePhase::{Failed, Released, RolledBack},
+    RolloutPhase::{Failed, Released, RolledBack},
     RolloutWait,
 };
 

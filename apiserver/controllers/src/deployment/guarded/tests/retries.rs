@@ -2,9 +2,8 @@
 
 use minipod_decisions::node_queries::NodeQueryErrorKind;
 use minipod_proto::guarded_rollouts::{
-    MAX_RETRIES, RECORD,
-    ReleasePhase::{Released, RolledBack, Waiting, Watching},
-    ReleaseVerdict,
+    GuardVerdict, MAX_RETRIES, RECORD,
+    RolloutPhase::{Released, RolledBack, Waiting, Watching},
 };
 
 use super::world::{GUARD, READINESS, RECREATE, World};
@@ -107,7 +106,7 @@ fn a_pause_or_recovered_old_pods_cancel_a_retry() {
 #[test]
 fn a_failure_without_a_kind_is_not_retried() {
     let mut world = rolled_back();
-    let earlier = ReleaseVerdict { cause_kind: None, ..world.verdict() };
+    let earlier = GuardVerdict { cause_kind: None, ..world.verdict() };
     world.cluster.change("Deployment a", |deployment| {
         let record = serde_json::to_string(&earlier).expect("JSON");
         deployment.meta_mut().expect("metadata").annotations.insert(RECORD.to_owned(), record);

@@ -5,7 +5,7 @@ use minipod_proto::{
     annotation_record::AnnotationRecord,
     guarded_rollouts::{
         RECORD,
-        ReleasePhase::{Failed, GoingBack, Held, Released, RolledBack, Watching},
+        RolloutPhase::{Failed, GoingBack, Held, Released, RolledBack, Watching},
     },
 };
 

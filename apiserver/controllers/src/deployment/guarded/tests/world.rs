@@ -8,7 +8,7 @@ use minipod_decisions::node_queries::NodeQueryErrorKind;
 use minipod_kube_schema::{elements, text};
 use minipod_proto::{
     Kind, Resource,
-    guarded_rollouts::{ReleasePhase, ReleaseVerdict},
+    guarded_rollouts::{GuardVerdict, RolloutPhase},
     v1::{Pod, Time},
 };
 use serde_json::{Value as Json, json};
@@ -76,7 +76,7 @@ impl World {
     /// A Deployment whose first rollout, with the image `good`, is complete.
     pub fn released(spec: &str) -> World {
         let mut world = World::new(GUARD, spec, &format!("image: good, {READINESS}"));
-        world.run_until(ReleasePhase::Released);
+        world.run_until(RolloutPhase::Released);
         world.fewest_good = usize::MAX;
         world
     }
@@ -102,7 +102,7 @@ impl World {
         });
     }
 
-    pub fn verdict(&self) -> ReleaseVerdict {
+    pub fn verdict(&self) -> GuardVerdict {
         verdict_in(&self.cluster).expect("a verdict")
     }
 
@@ -124,7 +124,7 @@ impl World {
 
     /// Runs until the rollout reaches `phase`, and returns the elapsed seconds.
     #[track_caller]
-    pub fn run_until(&mut self, phase: ReleasePhase) -> i64 {
+    pub fn run_until(&mut self, phase: RolloutPhase) -> i64 {
         for second in 0..400 {
             if self.verdict().phase == phase {
                 return second;
@@ -270,8 +270,8 @@ fn status_of(behaviour: &str, pod: &Pod, start: Time, now: Time) -> Json {
             {"type": "Initialized", "status": "True", "lastTransitionTime": start}]})
 }
 
-pub fn verdict_in(cluster: &Cluster) -> Option<ReleaseVerdict> {
-    ReleaseVerdict::of(cluster.context().view.get(Kind::Deployment, "default/a")?.meta()).expect("a readable record")
+pub fn verdict_in(cluster: &Cluster) -> Option<GuardVerdict> {
+    GuardVerdict::of(cluster.context().view.get(Kind::Deployment, "default/a")?.meta()).expect("a readable record")
 }
 
 fn condition_of(deployment: &Json, kind: &str) -> Json {

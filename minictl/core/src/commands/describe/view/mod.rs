@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use minipod_proto::Resource;
-use minipod_proto::guarded_rollouts::ReleaseVerdict;
+use minipod_proto::guarded_rollouts::GuardVerdict;
 use minipod_proto::resize::{IN_PROGRESS, PENDING};
 use minipod_proto::resources::{self, Resources};
 use minipod_proto::v1::{
@@ -465,7 +465,7 @@ pub fn other(object: &Object, events: &[Event], now: Time) -> String {
         return page.end(events, now);
     }
 
-    match ReleaseVerdict::of(object.meta()) {
+    match GuardVerdict::of(object.meta()) {
         Ok(Some(verdict)) => page.within("Guarded rollout", |page| rollout(page, &verdict)),
         Ok(None) => {}
         Err(error) => page.field("Guarded rollout", &error.to_string()),
@@ -483,7 +483,7 @@ pub fn other(object: &Object, events: &[Event], now: Time) -> String {
     page.end(events, now)
 }
 
-fn rollout(page: &mut Page, verdict: &ReleaseVerdict) {
+fn rollout(page: &mut Page, verdict: &GuardVerdict) {
     page.field("Phase", verdict.phase.reason());
     page.field_if_set("ReplicaSet", &verdict.set);
     page.field_if_set("Last good", &verdict.stable);
