@@ -14,8 +14,9 @@ pub const PRIVATE_DOMAINS_SETTING: &str = "private-domains";
 /// The domains that are private in every cluster. No public CA signs for them.
 pub const PRIVATE_DOMAINS: [&str; 3] = ["home.arpa", "internal", "localhost"];
 
-/// The top-level domains that local networks use, and that the public DNS does not have (RFC 6762, appendix G).
-const LOCAL_DOMAINS: [&str; 7] = ["corp", "home", "intranet", "lan", "local", "localdomain", "private"];
+/// The domains that local networks use: top-level domains that the public DNS does not have (RFC 6762, appendix G), and
+/// the one that FRITZ!Box routers give their networks.
+const LOCAL_DOMAINS: [&str; 8] = ["corp", "fritz.box", "home", "intranet", "lan", "local", "localdomain", "private"];
 
 /// What one node publishes. The default is everything.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
