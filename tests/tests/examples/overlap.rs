@@ -14,7 +14,7 @@ use minipod_tests::cluster::Cluster;
 use minipod_tests::{kernel, wait};
 use nix::sched::{CloneFlags, setns};
 
-use super::guarded_rollouts::apps;
+use super::rollouts::apps;
 use crate::manual::shell::Shell;
 
 const MIN_REQUESTS: usize = 100_000;

@@ -6,7 +6,7 @@ use minipod_proto::Resource;
 use minipod_proto::v1::Pod;
 use minipod_tests::{cluster, kernel, wait};
 
-use crate::disruptions::{self, Disruption, PodProcess};
+use crate::disruptions::{Disruption, PodProcess};
 use crate::pods::{self, Template};
 use crate::run::Run;
 
