@@ -11,10 +11,8 @@ use minipod_proto::{
 
 use crate::{
     Cluster, RecordedClaim,
-    jobs::{
-        error::JobResult,
-        node_task::{NodeTask, unexpected_response},
-    },
+    job_error::JobResult,
+    jobs::node_task::{NodeTask, unexpected_response},
 };
 
 /// Checks that the author of a plan or restore may use these paths.

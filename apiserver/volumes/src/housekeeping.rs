@@ -38,9 +38,9 @@ use crate::{
         record::{count_down, is_expired, may_be_only_remaining_copy, needs_retiring, surplus, surplus_of_replaced},
         target::NodeSearch,
     },
+    job_error::{JobError, JobErrorKind, JobResult},
     jobs::{
         cluster::{MOVE, PROMOTION, change_lock_names, request_lock_name, uids},
-        error::{JobError, JobErrorKind, JobResult},
         node_task::{NodeTask, sealed_path},
     },
     standby::idle,

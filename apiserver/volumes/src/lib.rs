@@ -4,7 +4,7 @@
 //! [`Volumes`] starts the feature. Every API server runs its controllers and gRPC services, and the leader its jobs:
 //!
 //! ```text
-//!  cache ──▶ decide::agenda ──▶ jobs::runner ──▶ change | standby | backup | housekeeping ──tasks──▶ agents
+//!  cache ──▶ decide::agenda ──▶ runner ──▶ change | standby | backup | housekeeping ──tasks──▶ agents
 //! ```
 //!
 //! | module | purpose |
@@ -19,7 +19,8 @@
 //! | `services` | the gRPC services `Volumes`, `Backups` and `NodeVolumes` |
 //! | `transfer` | `minictl volume import` and `export` |
 //! | [`decide`] | the decisions of all of these, without I/O |
-//! | [`jobs`] | the job runner, and what jobs share |
+//! | `runner` | starts and cancels the jobs |
+//! | [`jobs`], `job_error` | what jobs share, and their error type, which also says whether a job is retried |
 //! | `recorded_claim` | [`RecordedClaim`]: a PVC with its data record, which is read once for each job |
 //! | `host_paths`, `future_pods` | checks for PVCs that stand for host paths, and the pods that a PVC will get |
 //! | [`metrics`] | metrics |
@@ -35,10 +36,12 @@ mod directories;
 mod future_pods;
 mod host_paths;
 mod housekeeping;
+mod job_error;
 pub mod jobs;
 pub mod metrics;
 mod persistent;
 mod recorded_claim;
+mod runner;
 mod services;
 mod standby;
 mod transfer;
@@ -89,7 +92,7 @@ impl Volumes {
         runtime.start_controller(ClaimRemovalController::new(runtime));
         runtime.start_controller(DirectoryController::new(runtime, begun_sessions));
 
-        runtime.spawn(jobs::runner::run(Arc::clone(&self.cluster), Arc::clone(&runtime.leader)));
+        runtime.spawn(runner::run(Arc::clone(&self.cluster), Arc::clone(&runtime.leader)));
     }
 
     /// Adds the gRPC services `Volumes`, `Backups` and `NodeVolumes`.

@@ -17,7 +17,7 @@ use crate::{
     Cluster, RecordedClaim, backup, change,
     decide::agenda::{Action, Job, KINDS, ScheduledJob, agenda, is_read_only_check},
     housekeeping,
-    jobs::error::{JobError, JobResult},
+    job_error::{JobError, JobResult},
     standby::{self, health, idle_check},
 };
 

@@ -20,7 +20,7 @@ use crate::{
         logic,
     },
     decide::{location, restore::source_namespace},
-    jobs::error::JobResult,
+    job_error::JobResult,
 };
 
 pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> JobResult<()> {

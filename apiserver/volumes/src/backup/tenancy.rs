@@ -5,7 +5,7 @@ use minipod_backup::Manifest;
 use minipod_identity::User;
 use minipod_proto::Kind;
 
-use crate::{Cluster, backup::destination::DestinationClient, jobs::error::JobResult};
+use crate::{Cluster, backup::destination::DestinationClient, job_error::JobResult};
 
 impl Cluster {
     /// The backups of a namespace that this user may use, the oldest first.

@@ -25,9 +25,9 @@ use crate::{
     },
     future_pods,
     housekeeping::PROMOTED,
+    job_error::{JobError, JobResult},
     jobs::{
         cluster::{MOVE, PROMOTION},
-        error::{JobError, JobResult},
         node_task::NodeTask,
         slots::JobSlot,
     },

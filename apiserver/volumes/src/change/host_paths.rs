@@ -18,10 +18,8 @@ use crate::{
         host_paths::{check_unprotected, check_unshared},
     },
     host_paths::{ask, check_use},
-    jobs::{
-        error::{JobError, JobErrorKind, JobResult},
-        node_task::unexpected_response,
-    },
+    job_error::{JobError, JobErrorKind, JobResult},
+    jobs::node_task::unexpected_response,
 };
 
 /// Checks that the request may replace these paths on `node`. `paths` is in the order of the group's PVCs.

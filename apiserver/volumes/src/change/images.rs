@@ -10,7 +10,7 @@ use tonic::Code;
 
 use crate::{
     Cluster,
-    jobs::error::{JobError, JobResult},
+    job_error::{JobError, JobResult},
 };
 
 /// Timeout for a move's image pulls. The registry may be under a tenant's control.

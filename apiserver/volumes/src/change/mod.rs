@@ -56,10 +56,8 @@ use crate::{
     backup::maintenance,
     decide::group::ClaimGroup,
     housekeeping,
-    jobs::{
-        cluster::{POLL, change_lock_names, pause_at_failpoint, request_lock_name, uids},
-        error::{JobError, JobErrorKind, JobResult},
-    },
+    job_error::{JobError, JobErrorKind, JobResult},
+    jobs::cluster::{POLL, change_lock_names, pause_at_failpoint, request_lock_name, uids},
 };
 
 pub use self::repair::repair_standby;

@@ -16,7 +16,7 @@ use crate::{
         target::{NodeRanking, NodeSearch},
     },
     housekeeping,
-    jobs::error::{JobError, JobResult},
+    job_error::{JobError, JobResult},
     standby::first_with_space,
 };
 

@@ -6,7 +6,7 @@ use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_proto::{Kind, Resource, data_kinds::PLACEMENT_WARNING, v1::Object};
 
 use super::status::ChangeStatus;
-use crate::{Cluster, jobs::error::JobResult};
+use crate::{Cluster, job_error::JobResult};
 
 /// Records an event for each such PVC, and annotates the operation so that minictl can print the warning. Tenants
 /// cannot read BackupDestinations, so their minictl could not find that out by itself.

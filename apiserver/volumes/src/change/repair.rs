@@ -8,10 +8,8 @@ use super::verify::Verification;
 use crate::{
     Cluster, RecordedClaim,
     decide::health::node_to_repair,
-    jobs::{
-        cluster::change_lock_names,
-        error::{JobErrorKind, JobResult},
-    },
+    job_error::{JobErrorKind, JobResult},
+    jobs::cluster::change_lock_names,
     standby,
 };
 

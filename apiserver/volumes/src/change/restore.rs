@@ -29,10 +29,8 @@ use crate::{
         restore::{node_for_undo, saved_copy, source_namespace},
     },
     housekeeping,
-    jobs::{
-        cluster::{change_lock_names, request_lock_name},
-        error::{JobError, JobErrorKind, JobResult},
-    },
+    job_error::{JobError, JobErrorKind, JobResult},
+    jobs::cluster::{change_lock_names, request_lock_name},
 };
 
 impl ChangePlanner<'_> {

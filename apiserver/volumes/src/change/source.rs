@@ -26,9 +26,9 @@ use crate::{
     Cluster, RecordedClaim,
     backup::destination::DestinationClient,
     decide::group::{ClaimGroup, has_standby},
+    job_error::JobResult,
     jobs::{
         cluster::uids,
-        error::JobResult,
         node_task::{NodeTask, sealed_path},
     },
     standby,

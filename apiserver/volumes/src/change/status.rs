@@ -20,8 +20,8 @@ use tokio::sync::Notify;
 use crate::{
     Cluster,
     decide::agenda::Action,
+    job_error::JobResult,
     jobs::{
-        error::JobResult,
         named_locks::NamedLockGuard,
         slots::{JobSlot, WHY_WAITING},
     },

@@ -32,9 +32,9 @@ use crate::{
     Cluster, RecordedClaim,
     decide::{agenda::is_drained, group::ClaimGroup, images::wanted_by, record},
     housekeeping,
+    job_error::{JobError, JobResult},
     jobs::{
         cluster::{POLL, backup_lock_names, pause_at_failpoint, uids},
-        error::{JobError, JobResult},
         named_locks::NamedLockGuard,
         node_task::{NodeTask, unexpected_response},
     },

@@ -15,11 +15,8 @@ use minipod_proto::{
 use super::status::ChangeStatus;
 use crate::{
     Cluster,
-    jobs::{
-        cluster::POLL,
-        error::{JobError, JobResult},
-        named_locks::NamedLockGuard,
-    },
+    job_error::{JobError, JobResult},
+    jobs::{cluster::POLL, named_locks::NamedLockGuard},
 };
 
 /// How long a restore waits for the others to be created.

@@ -17,9 +17,9 @@ use crate::{
         health::{forget_standby_health, record_standby_health, why_unfit_for_failover},
         record,
     },
+    job_error::{JobError, JobErrorKind, JobResult},
     jobs::{
         cluster::uids,
-        error::{JobError, JobErrorKind, JobResult},
         named_locks::NamedLockGuard,
         node_task::{NodeTask, unexpected_response},
     },

@@ -4,7 +4,7 @@ use minipod_api_types::ClusterView;
 use minipod_identity::User;
 use minipod_proto::{Kind, annotation_record::AnnotationRecord, data_kinds::Author, v1::ObjectMeta};
 
-use crate::jobs::error::{JobError, JobResult};
+use crate::job_error::{JobError, JobResult};
 
 /// Fails if the author is a deleted ServiceAccount, whose role bindings may still exist.
 pub fn author_of(view: &dyn ClusterView, meta: &ObjectMeta) -> JobResult<User> {

@@ -12,7 +12,7 @@ use minipod_volume_binding::removal::is_scratch;
 use super::group::{has_standby, is_ephemeral};
 use crate::{
     RecordedClaim,
-    jobs::error::{JobError, JobResult},
+    job_error::{JobError, JobResult},
 };
 
 /// The hours for which the PVC itself has kept a copy that a restore replaced.

@@ -14,7 +14,7 @@ use minipod_volume_binding::{host_claims::HostClaim, writers::overlap};
 use super::group::{ClaimGroup, is_template};
 use crate::{
     RecordedClaim,
-    jobs::error::{JobError, JobResult},
+    job_error::{JobError, JobResult},
 };
 
 /// These have minipod's keys and data. A node also refuses paths that overlap another data directory.

@@ -11,7 +11,7 @@ use minipod_proto::{
 };
 
 use super::{host_paths::saved_in, retention::copies_of};
-use crate::jobs::error::mebibytes;
+use crate::job_error::mebibytes;
 
 /// How long the last backup of a deleted PVC is kept, at least.
 const KEEP_DELETED_MS: i64 = 30 * 24 * 3_600_000;

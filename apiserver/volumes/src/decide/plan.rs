@@ -14,7 +14,7 @@ use super::{
     content::{awaits_data, claims_of, is_wanted},
     retention::{is_complete, is_damaged},
 };
-use crate::jobs::error::{JobError, JobErrorKind, mebibytes};
+use crate::job_error::{JobError, JobErrorKind, mebibytes};
 
 /// The name prefix of cluster backups. Plan names contain no dot, so a tenant's backup cannot have this prefix.
 pub const CLUSTER_PREFIX: &str = "cluster.";

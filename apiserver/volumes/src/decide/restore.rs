@@ -10,7 +10,7 @@ use minipod_proto::{Kind, Resource, data_kinds::RestoreSpec, volume_data::ceilin
 use super::{record, retention::copies_of};
 use crate::{
     RecordedClaim,
-    jobs::error::{JobError, JobResult, mebibytes},
+    job_error::{JobError, JobResult, mebibytes},
 };
 
 /// The copy of the PVC `source` in a backup, if it is intact and fits `into`. `all` is in repository order.

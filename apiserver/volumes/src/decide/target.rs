@@ -22,7 +22,7 @@ use super::{
     group::{ClaimGroup, is_template},
     images::wanted_by,
 };
-use crate::{RecordedClaim, jobs::error::mebibytes};
+use crate::{RecordedClaim, job_error::mebibytes};
 
 /// Maximum number of nodes listed in a message.
 const NAMED_NODES: usize = 5;

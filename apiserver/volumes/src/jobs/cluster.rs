@@ -35,13 +35,8 @@ use serde::Serialize;
 use crate::{
     RecordedClaim,
     decide::{agenda::has_hanging_disk, author::author_of},
-    jobs::{
-        error::{JobError, JobResult},
-        named_locks::NamedLocks,
-        node_task::NodeTask,
-        slots::JobSlots,
-    },
-    standby::Confirmations,
+    job_error::{JobError, JobResult},
+    jobs::{confirmations::Confirmations, named_locks::NamedLocks, node_task::NodeTask, slots::JobSlots},
 };
 
 /// Poll interval for state that only the cache or another job changes.

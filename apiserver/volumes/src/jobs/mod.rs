@@ -3,14 +3,12 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `runner.rs` | starts and cancels the jobs of the [agenda](crate::decide::agenda) |
 //! | `cluster.rs`, `node_task.rs` | access to the datastore and to nodes |
 //! | `slots.rs`, `named_locks.rs` | concurrency limits and mutual exclusion |
-//! | `error.rs` | the error type, which also says whether a job is retried |
+//! | `confirmations.rs` | when each idle standby copy was last found to be current |
 
 pub(crate) mod cluster;
-pub(crate) mod error;
+mod confirmations;
 pub mod named_locks;
 pub(crate) mod node_task;
-pub(crate) mod runner;
 pub mod slots;

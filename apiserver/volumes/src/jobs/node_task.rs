@@ -19,7 +19,7 @@ use minipod_proto::{
 use tokio::{sync::mpsc, task::JoinSet};
 use tonic::Status;
 
-use crate::jobs::error::{JobError, JobResult};
+use crate::job_error::{JobError, JobResult};
 
 /// Maximum number of data frames queued for forwarding: 1 MiB, in addition to the connection's flow-control window.
 const QUEUED_FRAMES: usize = 4;

@@ -17,10 +17,8 @@ use crate::{
     RecordedClaim,
     decide::deleted::{self, Viewer},
     housekeeping::namespace_uid,
-    jobs::{
-        error::{JobErrorKind, JobResult},
-        node_task::{NodeTask, sealed_path},
-    },
+    job_error::{JobErrorKind, JobResult},
+    jobs::node_task::{NodeTask, sealed_path},
 };
 
 impl VolumesApi {

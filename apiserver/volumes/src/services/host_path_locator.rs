@@ -17,10 +17,8 @@ use tonic::{Request, Response, Status};
 use super::VolumesApi;
 use crate::{
     host_paths::ask,
-    jobs::{
-        error::{JobError, JobResult},
-        node_task::unexpected_response,
-    },
+    job_error::{JobError, JobResult},
+    jobs::node_task::unexpected_response,
 };
 
 /// Timeout for a node to look at one path.

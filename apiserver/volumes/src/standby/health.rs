@@ -15,7 +15,8 @@ use crate::{
         agenda::has_agent,
         health::{record_standby_health, record_volume_health, standby_node},
     },
-    jobs::{error::JobResult, node_task::NodeTask},
+    job_error::JobResult,
+    jobs::node_task::NodeTask,
 };
 
 /// The agents respond from memory.

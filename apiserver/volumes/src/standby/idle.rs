@@ -10,10 +10,8 @@ use minipod_proto::{
 use crate::{
     Cluster, RecordedClaim,
     decide::idle::{may_be_idle, snapshots_of_one_instant, with_latest_time},
-    jobs::{
-        error::{JobError, JobResult},
-        node_task::{NodeTask, unexpected_response},
-    },
+    job_error::{JobError, JobResult},
+    jobs::node_task::{NodeTask, unexpected_response},
 };
 
 /// Whether an unchanged PVC may be marked idle.

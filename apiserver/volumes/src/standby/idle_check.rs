@@ -12,7 +12,7 @@ use minipod_proto::volume_data::{DataRecord, Standby};
 use crate::{
     Cluster, RecordedClaim,
     decide::idle::with_latest_time,
-    jobs::error::JobResult,
+    job_error::JobResult,
     standby::{
         self,
         idle::{fetch_last_check, is_allowed, is_current},

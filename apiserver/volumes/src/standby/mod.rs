@@ -7,11 +7,10 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `idle.rs`, `idle_check.rs`, `confirmations.rs` | check the copies of volumes that do not change |
+//! | `idle.rs`, `idle_check.rs` | check the copies of volumes that do not change |
 //! | `health.rs` | records damage in volumes and their copies |
 //! | `size.rs` | expands their disks |
 
-mod confirmations;
 pub(crate) mod health;
 pub(crate) mod idle;
 pub(crate) mod idle_check;
@@ -41,14 +40,12 @@ use crate::{
         record,
         target::{NodeRanking, NodeSearch, check_disk},
     },
+    job_error::{JobError, JobResult},
     jobs::{
         cluster::{POLL, uids},
-        error::{JobError, JobResult},
         node_task::{NodeTask, unexpected_response},
     },
 };
-
-pub(crate) use self::confirmations::Confirmations;
 
 /// How long a standby copy stays assigned to an unreachable node. A reboot should not trigger a full resync.
 const UNREACHABLE_GRACE_MS: i64 = 300_000;

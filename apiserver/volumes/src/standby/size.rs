@@ -15,10 +15,8 @@ use crate::{
         disk::{ResizeFailure, record_size},
         target::check_disk,
     },
-    jobs::{
-        error::{JobError, JobErrorKind, JobResult, mebibytes},
-        node_task::NodeTask,
-    },
+    job_error::{JobError, JobErrorKind, JobResult, mebibytes},
+    jobs::node_task::NodeTask,
 };
 
 /// A PVC that changes slowly gets the event `NearlyFull` this often. Events are kept for an hour.

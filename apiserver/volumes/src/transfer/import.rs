@@ -26,7 +26,7 @@ use crate::{
         target::NodeSearch,
     },
     future_pods,
-    jobs::error::{JobError, JobErrorKind, JobResult},
+    job_error::{JobError, JobErrorKind, JobResult},
 };
 
 /// An import with its target node.

@@ -33,7 +33,7 @@ use self::{
 };
 use crate::{
     Cluster,
-    jobs::error::{JobError, JobResult},
+    job_error::{JobError, JobResult},
 };
 
 /// Maximum number of frames queued for the client: 1 MiB.

@@ -19,10 +19,8 @@ use tonic::{Status, Streaming};
 use crate::{
     Cluster,
     decide::agenda::has_agent,
-    jobs::{
-        error::{JobError, JobResult},
-        node_task::unexpected_response,
-    },
+    job_error::{JobError, JobResult},
+    jobs::node_task::unexpected_response,
 };
 
 /// The user's stream.

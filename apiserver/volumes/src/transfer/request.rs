@@ -14,7 +14,7 @@ use super::relay::{NodeEnd, check_agent};
 use crate::{
     Cluster, RecordedClaim,
     decide::group::{ClaimGroup, is_ephemeral},
-    jobs::error::{JobError, JobResult},
+    job_error::{JobError, JobResult},
 };
 
 /// A checked transfer.

@@ -32,12 +32,8 @@ use crate::{
         logic::{BackupProblem, Destination, LockedRepository, keep_checks, owner},
     },
     decide::agenda::Action,
-    jobs::{
-        cluster::blocking,
-        error::{JobError, JobResult},
-        node_task::NodeTask,
-        slots::WHY_WAITING,
-    },
+    job_error::{JobError, JobResult},
+    jobs::{cluster::blocking, node_task::NodeTask, slots::WHY_WAITING},
 };
 
 const BUSY: &str = "another backup, check or prune uses the repository";

@@ -41,11 +41,8 @@ use minipod_proto::{
 use crate::{
     Cluster,
     decide::location::{self, USED_LOCATION},
-    jobs::{
-        cluster::blocking,
-        error::{JobError, JobResult},
-        node_task::NodeTask,
-    },
+    job_error::{JobError, JobResult},
+    jobs::{cluster::blocking, node_task::NodeTask},
 };
 
 /// The repositories use a cheap key derivation, so a password must be too long to guess.

@@ -18,10 +18,8 @@ use crate::{
         destination::{DestinationClient, in_cluster::ClusterDestination},
         logic::WantedContents,
     },
-    jobs::{
-        cluster::blocking,
-        error::{JobError, JobErrorKind, JobResult},
-    },
+    job_error::{JobError, JobErrorKind, JobResult},
+    jobs::cluster::blocking,
 };
 
 /// The time for a whole survey. A repository that is not read by then keeps its record.

@@ -23,9 +23,9 @@ use crate::{
     backup::logic::SaveClaimsRequest,
     decide::{host_paths::SavedPart, plan, retention::copies_of},
     host_paths,
+    job_error::{JobError, JobResult},
     jobs::{
         cluster::{backup_lock_names, pause_at_failpoint},
-        error::{JobError, JobResult},
         node_task::{NodeTask, unexpected_response},
     },
 };

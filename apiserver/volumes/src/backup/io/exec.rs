@@ -13,7 +13,7 @@ use minipod_proto::{
 };
 
 use super::run::BackupRun;
-use crate::jobs::error::{JobError, JobResult};
+use crate::job_error::{JobError, JobResult};
 
 const DEFAULT_TIMEOUT_SECONDS: u32 = 300;
 /// How many trailing bytes of a failed command's stderr go into the error message.

@@ -32,7 +32,8 @@ use crate::{
         logic,
     },
     decide::plan::{next_time, scheduled},
-    jobs::{cluster::pause_at_failpoint, error::JobResult},
+    job_error::JobResult,
+    jobs::cluster::pause_at_failpoint,
 };
 
 /// How often to write the progress.

@@ -12,7 +12,8 @@ use crate::{
         logic::LockedRepository,
         saved_objects::{SavedObject, read_permission},
     },
-    jobs::{cluster::pause_at_failpoint, error::JobResult},
+    job_error::JobResult,
+    jobs::cluster::pause_at_failpoint,
 };
 
 pub async fn save(run: &BackupRun, into: &LockedRepository, mut manifest: Manifest) -> JobResult<Manifest> {

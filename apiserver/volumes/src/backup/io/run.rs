@@ -31,7 +31,7 @@ use crate::{
     },
     decide::{host_paths::SavedPart, location},
     host_paths,
-    jobs::error::{JobError, JobResult},
+    job_error::{JobError, JobResult},
 };
 
 /// Timeout for asking a node whether it has a PVC's directory.

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use super::run::BackupRun;
 use crate::{
     backup::logic::LockedRepository,
-    jobs::error::{JobError, JobResult},
+    job_error::{JobError, JobResult},
 };
 
 /// Maximum number of datastore snapshot chunks queued for saving.

@@ -18,7 +18,7 @@ use super::{exec::permit_exec, run::BackupRun};
 use crate::{
     Cluster,
     backup::logic::WakeOutcome,
-    jobs::error::{JobError, JobResult},
+    job_error::{JobError, JobResult},
 };
 
 /// A third of the keep-awake period, so that the workload stays awake across a leader change.

@@ -60,7 +60,7 @@ pub use self::{
     maintenance::{maintain, prune, verify, verify_parts},
     report::{summaries, summary},
 };
-pub use crate::jobs::error::{JobError, JobErrorKind, JobResult};
+pub use crate::job_error::{JobError, JobErrorKind, JobResult};
 pub use report::BackupProblem;
 pub(crate) use report::owner;
 

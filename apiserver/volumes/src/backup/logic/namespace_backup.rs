@@ -20,7 +20,7 @@ use crate::{
         content::BackupContent, group::ClaimGroup, lost_data::shrinkage_note, plan::AttemptOutcome,
         retention::is_damaged,
     },
-    jobs::error::mebibytes,
+    job_error::mebibytes,
 };
 
 const STILL_TOO_SLOW: &str = "its pods were frozen for longer than spec.maxPauseSeconds, so the backups of the next \
