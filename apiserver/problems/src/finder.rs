@@ -198,8 +198,10 @@ mod tests {
     use minipod_apiserver_cache::Limits;
     use minipod_apiserver_gateway_rules::table::GatewayTable;
     use minipod_apiserver_problem_rules::TimeScale;
+    use minipod_apiserver_test_chain::TestChain;
     use minipod_apiserver_tunnels::sessions::{Identity, Sessions};
     use minipod_component_base::metrics::Registry;
+    use minipod_proto::v1::{ConfigMap, ObjectMeta};
 
     use super::*;
 
@@ -232,6 +234,29 @@ mod tests {
         table.notes_version += 1;
         gateway.send_replace(Some(Arc::new(table)));
         assert!(finder.sources.is_route_search_stale());
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_new_unreadable_record_causes_a_scan_that_finds_it() {
+        let test = TestChain::start().await;
+        let registry = &test.chain.registry;
+        test.chain.ensure_well_known_namespace("default").await.expect("a namespace");
+        registry.catch_up().await.expect("the datastore answers");
+
+        let finder = ProblemFinder::new(ProblemSources { cache: Arc::clone(&registry.cache), ..empty_sources() });
+        assert_eq!(finder.newest().await.0.problems, []);
+
+        for (name, record) in [("intact", "{}"), ("damaged", "{")] {
+            let annotations = [("compose.minipod.dev/origin".to_owned(), record.to_owned())].into();
+            let meta = ObjectMeta { namespace: "default".into(), name: name.into(), annotations, ..Default::default() };
+            let config_map = ConfigMap { metadata: Some(meta), ..ConfigMap::default() };
+            test.chain.create_if_missing(config_map.into()).await.expect("a ConfigMap");
+        }
+        registry.catch_up().await.expect("the datastore answers");
+
+        let (found, _) = finder.newest().await;
+        let ids: Vec<&str> = found.problems.iter().map(|problem| problem.id.as_str()).collect();
+        assert_eq!(ids, ["RecordUnreadable/ConfigMap/default/damaged"]);
     }
 
     #[tokio::test]
