@@ -131,7 +131,7 @@ async fn clients_cannot_write_the_record(cluster: &Cluster) {
     let client = cluster.client();
     let mut changed = claim(cluster, "bare").await;
     let epoch = changed.data().expect("a readable record").epoch;
-    changed.change_data(|record| record.epoch += 7);
+    changed.change_data(|record| record.epoch += 7).expect("a readable record");
     changed.meta_mut().resource_version.clear();
     let stored = client.update(changed.clone()).await.expect("the update is accepted");
     assert_eq!(stored.data().expect("a readable record").epoch, epoch);
