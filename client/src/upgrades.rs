@@ -61,8 +61,7 @@ impl Client {
     /// The errors common to all calls.
     pub async fn cluster_level(&self) -> Result<ClusterLevel, ClientError> {
         let call = |channel| async move { ClusterLevelsClient::new(channel).get(GetClusterLevelRequest {}).await };
-        let response = self.call(Operation::new("read", "the cluster's level"), Retry::Always, call).await;
-        response
+        self.call(Operation::new("read", "the cluster's level"), Retry::Always, call).await
     }
 
     /// Raises the cluster's level. Releases below that level no longer work afterwards.
@@ -71,7 +70,6 @@ impl Client {
     /// `Refused` when a daemon does not support the level, and the errors common to all calls.
     pub async fn raise_cluster_level(&self, request: RaiseClusterLevelRequest) -> Result<ClusterLevel, ClientError> {
         let call = |channel| async move { ClusterLevelsClient::new(channel).raise(request).await };
-        let response = self.call(Operation::new("raise", "the cluster's level"), Retry::Always, call).await;
-        response
+        self.call(Operation::new("raise", "the cluster's level"), Retry::Always, call).await
     }
 }

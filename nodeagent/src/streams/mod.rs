@@ -134,7 +134,7 @@ impl Streams {
             },
         };
 
-        let permit = self.limits.take(Kind::Closing, &tenant);
+        let permit = self.limits.take(Kind::Closing, tenant);
         let close_timeout = if permit.is_ok() { CLOSE_TIMEOUT } else { SHORT_CLOSE_TIMEOUT };
         let closed = tokio::time::timeout(close_timeout, tunnel.close(end)).await;
         closed.map_err(|_| Status::deadline_exceeded("its user does not read the last frames"))??;
