@@ -6,7 +6,7 @@ use super::*;
 
 const FILE: &str = "name: shop\nservices: {db: {image: db, scale: 0, ports: ['81:80'], volumes: ['./rows:/rows']}}";
 
-/// Applies the objects of `compose config`, without the restart policies that earlier releases lacked.
+/// Applies the objects of `compose config`, without the pods' only annotation: their restart policies.
 async fn started_earlier() -> (Fake, TempDir) {
     let fake = fake().await;
     let dir = project(FILE);
@@ -14,8 +14,8 @@ async fn started_earlier() -> (Fake, TempDir) {
     for object in manifest::parse(ok(&compose(&fake, &dir, "config").await)).expect("objects") {
         let kind = object.kind_of().expect("a kind");
         let mut json = object.to_json();
-        if let Some(Value::Object(annotations)) = json.pointer_mut("/spec/template/metadata/annotations") {
-            annotations.remove(container_exits::ANNOTATION);
+        if let Some(Value::Object(metadata)) = json.pointer_mut("/spec/template/metadata") {
+            metadata.remove("annotations");
         }
 
         let path = file(dir.path(), "object.json", &json.to_string());

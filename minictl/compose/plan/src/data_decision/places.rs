@@ -435,7 +435,7 @@ impl MountPlacer<'_> {
     }
 }
 
-/// One service may mount a path both by a relative and by an absolute name, and 0.1.2 gave these different places.
+/// One service may mount a path both by a relative and by an absolute name, and these may have different places.
 fn is_entry_of(recorded: &RecordedMount, mount: &WantedMount) -> bool {
     recorded.service == mount.service && recorded.is_absolute == mount.is_absolute && recorded.path.is_same(&mount.path)
 }
