@@ -10,7 +10,6 @@ use minipod_proto::v1::{
     ContainerState, ContainerStateRunning, ContainerStatus, CopyEntry, Event, Node, ObjectReference, Time,
 };
 use minipod_proto::{Kind, Resource};
-use tonic::Code;
 
 use crate::support::*;
 

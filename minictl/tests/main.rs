@@ -5,11 +5,11 @@ mod support;
 
 // Tests.
 mod alerts;
-mod volume_data;
 mod cli;
 mod client_only;
 mod compose;
 mod credential_plugins;
+mod dashboard;
 mod deleted_pods;
 mod deletion;
 mod gateway;
@@ -26,7 +26,7 @@ mod sidecars;
 mod silences;
 mod ssh;
 mod terminal;
-mod ui;
 mod upgrade;
 mod upgrade_notes;
+mod volume_data;
 mod why;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use minipod_client::fake::Fake;
 use minipod_proto::data_kinds::VolumeRestore;
 use minipod_proto::v1::{BackupObject, BackupSummary, Node, Object, Pod, backup_summary};
-use minipod_proto::{Kind, Resource, features, manifest, volume_data};
+use minipod_proto::{Kind, Resource, manifest, volume_data};
 use serde_json::{Value, json};
 
 use crate::support::*;
@@ -316,4 +316,21 @@ async fn a_schedule_is_changed_suspended_and_resumed() {
     assert_eq!(json!(found), json!([7, null, 6, [{"claim": "a"}, {"path": "/b"}], true]));
     printed(&fake, "backup resume nightly --run-hooks").await;
     assert!(spec()["suspend"].is_null());
+}
+
+#[tokio::test]
+async fn an_unreadable_record_is_listed_and_stops_the_commands_that_depend_on_it() {
+    let fake = cluster().await;
+    let mut claim = fake.stored(Kind::PersistentVolumeClaim, "default/data").unwrap();
+    claim.meta_mut().unwrap().annotations.insert(volume_data::ANNOTATION.into(), "{".into());
+    fake.put(claim);
+
+    assert!(ok(&minictl(&fake, &["volume", "list"]).await).contains("<unreadable>"));
+    assert!(ok(&minictl(&fake, &["volume", "list", "-o", "json"]).await).contains("is unreadable"));
+
+    for command in ["promote", "undo", "discard"] {
+        let ran = minictl(&fake, &["volume", command, "data"]).await;
+        assert!(ran.code == Some(1) && ran.stderr.contains("is unreadable"), "{command}: {}", ran.stderr);
+    }
+    assert_eq!(fake.calls("create"), 0);
 }

@@ -21,7 +21,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use minipod_component_base::clock::boot_ms;
-use minipod_dashboard_html::{PageNotice, PageRoute};
+use minipod_dashboard_html::{PageNotice, PageRoute, SCRIPT, cluster_view};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
@@ -111,7 +111,7 @@ impl DashboardServer {
         match (path, path.strip_prefix("/view")) {
             ("/" | "/app" | "/pod", _) => response(StatusCode::OK, HTML, minipod_dashboard_html::shell()),
             ("/style.css", _) => response(StatusCode::OK, "text/css; charset=utf-8", minipod_dashboard_html::STYLE),
-            ("/script.js", _) => response(StatusCode::OK, "text/javascript; charset=utf-8", minipod_dashboard_html::SCRIPT),
+            ("/script.js", _) => response(StatusCode::OK, "text/javascript; charset=utf-8", SCRIPT),
             ("/session", _) => match self.keys.exchange(secret, boot_ms()) {
                 Some(token) => response(StatusCode::OK, TEXT, token.to_owned()),
                 None => response(StatusCode::UNAUTHORIZED, TEXT, "The key is wrong, used or too old.\n"),
@@ -142,9 +142,7 @@ impl DashboardServer {
                 let gathered = pod::view(&context, (namespace, name), deleted_uid, container, *is_previous).await;
                 gathered.map(|pod| minipod_dashboard_html::pod_view(&frame(), &pod))
             }
-            Some(route) => {
-                cluster::view(&context, route).await.map(|all| minipod_dashboard_html::cluster_view(&frame(), &all, route))
-            }
+            Some(route) => cluster::view(&context, route).await.map(|all| cluster_view(&frame(), &all, route)),
         };
         html.unwrap_or_else(|notice| minipod_dashboard_html::notice_view(&context.frame, &notice))
     }

@@ -1,8 +1,8 @@
 //! The minictl command line. [`main`] parses it and dispatches to the command.
 //!
 //! A new command needs a variant of [`Command`], whose doc comment is its help text, a line in [`run`], and its code in
-//! `minictl/core`. It also needs a group in `help.rs` and an example in `examples.txt`. A command that administers a Linux
-//! machine is a variant of `MachineCommand` instead.
+//! `minictl/core`. It also needs a group in `help.rs` and an example in `examples.txt`. A command that administers a
+//! Linux machine is a variant of `MachineCommand` instead.
 
 mod bool_flags;
 mod complete;

@@ -200,7 +200,7 @@ async fn the_keyboard_leads_to_an_app_and_a_pod(tab: &BrowserTab<'_>) {
     tab.run("history.back()").await;
     follow_by_keyboard(tab, "/app?namespace=shop&kind=statefulset&name=db").await;
     tab.until_text("#claims", &["data-db-0", "on node-", "Last backup"]).await;
-    tab.until_text("#recovery", &["claim data-db-0, on node", "objects"]).await;
+    tab.until_text("#recovery", &["PVC data-db-0, on node", "objects"]).await;
     save(tab, "app-with-data").await;
     follow_by_keyboard(tab, "/pod?namespace=shop&name=db-0").await;
     tab.until_text("#timeline", &["sandbox", "ready"]).await;

@@ -194,7 +194,7 @@ async fn a_drain_takes_the_data_along(cluster: &Cluster, shell: &Shell) {
     a_user_with_few_rights(cluster, shell, &app_with_data).await;
 
     let said = shell.output_of("minictl drain b --force");
-    assert!(said.contains(r#"claim "default/data" moved to a"#), "{said}");
+    assert!(said.contains(r#"PVC "default/data" moved to a"#), "{said}");
     assert!(get(app_with_data.address(cluster, 0)).await.expect("an answer").starts_with("keeper-"));
 }
 

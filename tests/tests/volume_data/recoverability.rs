@@ -91,7 +91,7 @@ async fn an_app_that_is_reported_as_recoverable_survives_the_loss_of_its_machine
     let password_file = destination.beside("password.txt");
     fs::write(&password_file, &password).expect("written");
     let shown = both(&admin.run("backup status web"));
-    assert_has(&shown, &["claim web, on node worker", "the cluster password for destination default"]);
+    assert_has(&shown, &["PVC web, on node worker", "the cluster password for destination default"]);
     assert!(!shown.contains(password.trim()), "{shown}");
 
     // Only the directory with the backups and the password remain.

@@ -15,8 +15,9 @@ pub(crate) use format::{ExplanationFormat, Format, JsonFormat, SimpleFormat};
 pub use format::{JsonArgs, WideFormat};
 pub(crate) use resource::ResourceName;
 
-/// Parses one command's arguments from a string, for the tests of minictl's crates.
-pub fn parse<T: clap::Args>(words: &str) -> Result<T, clap::Error> {
+/// Test helper that parses one command's arguments from a string.
+#[cfg(test)]
+pub(crate) fn parse<T: clap::Args>(words: &str) -> Result<T, clap::Error> {
     let command = T::augment_args(clap::Command::new("minictl").no_binary_name(true));
     T::from_arg_matches(&command.try_get_matches_from(words.split_whitespace())?)
 }

@@ -56,13 +56,13 @@ pub struct ConnectionArgs {
     pub config: Option<PathBuf>,
     /// Authenticate with this bearer token instead of the kubeconfig's credentials.
     #[arg(long = "token", global = true, value_name = "TOKEN")]
-    pub(crate) bearer_token: Option<String>,
+    pub bearer_token: Option<String>,
     /// User to impersonate. For a ServiceAccount, use system:serviceaccount:NAMESPACE:NAME.
     #[arg(long = "as", global = true, value_name = "USER")]
-    pub(crate) as_user: Option<String>,
+    pub as_user: Option<String>,
     /// Group to impersonate, together with --as. Can be repeated.
     #[arg(long = "as-group", global = true, value_name = "GROUP")]
-    pub(crate) as_groups: Vec<String>,
+    pub as_groups: Vec<String>,
     /// Enables the cache of API servers. Only the user's own command line has it, because commands that administer
     /// this machine rely on the order of the servers in its kubeconfig files.
     #[arg(skip)]

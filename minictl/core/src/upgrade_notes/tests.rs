@@ -16,8 +16,9 @@ use super::report::{Direction, Outcome, Report};
 const OLDEST: [Direction; 2] =
     [Direction::UpgradeFrom(Release::PREVIOUS), Direction::DowngradeTo(Release::Unsupported)];
 /// The fields of a Deployment that both `one-writer-deployments` and `written-host-paths` select.
-const WRITER: &str = "{metadata: {namespace: shop}, spec: {replicas: 1, template: {spec: {volumes: [{name: v, hostPath: \
-                      {path: /srv}}], containers: [{name: c, volumeMounts: [{name: v, mountPath: /v}]}]}}}}";
+const WRITER: &str = "{metadata: {namespace: shop}, spec: {replicas: 1, template: {spec: {volumes: [{name: v, \
+                      hostPath: {path: /srv}}], \
+                      containers: [{name: c, volumeMounts: [{name: v, mountPath: /v}]}]}}}}";
 
 fn object(kind: Kind, fields: &str) -> Object {
     let mut value = manifest::parse_value(fields).expect(fields);

@@ -1,5 +1,5 @@
-//! The part of `minictl why` for a Deployment with guarded rollouts (automatic rollback): the last log lines of a failed
-//! pod, and the pods that run with outdated per-revision copies of ConfigMaps and Secrets.
+//! The part of `minictl why` for a Deployment with guarded rollouts (automatic rollback): the last log lines of a
+//! failed pod, and the pods that run with outdated per-revision copies of ConfigMaps and Secrets.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! Renders the HTML of the dashboard. This crate does no I/O, reads no clock and uses no API types.
 //!
-//! `minictl-dashboard` fills a [`ClusterView`], an [`AppView`] or a [`PodView`], and this crate renders it as the children of
-//! `#view` in the [`shell`]. The [`SCRIPT`] polls for that HTML and updates the DOM.
+//! `minictl-dashboard` fills a [`ClusterView`], an [`AppView`] or a [`PodView`], and this crate renders it as the
+//! children of `#view` in the [`shell`]. The [`SCRIPT`] polls for that HTML and updates the DOM.
 //!
 //! `model` has the input data, and `cluster`, `app` and `pod` render the three views. `frame`, `problems`, `sites` and
 //! `widgets` are shared components. `route` builds URLs, and `text` sanitizes and formats values.

@@ -13,7 +13,7 @@ use minipod_identity::join::JoinToken;
 use minipod_proto::Resource;
 use minipod_proto::node_pages::KUBELET_PORT;
 use minipod_proto::publishing::{self, POLICY_ALL, POLICY_LABEL, POLICY_REQUESTED};
-use minipod_proto::v1::{JoinPreview, JoiningMachine, Node, OpenPort};
+use minipod_proto::v1::{JoiningMachine, Node, OpenPort};
 
 use super::join::{describe_machine, node_name};
 use crate::services::Service;

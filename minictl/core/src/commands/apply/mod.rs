@@ -205,8 +205,8 @@ fn missing_service_account(object: &Object, error: &CliError) -> Option<String> 
 }
 
 /// Creates the pods that do not exist yet, with the annotation for the next `apply`. Returns for each pod whether it
-/// was created. The caller passes the other pods to [`apply_client_side`], which updates them or reports their errors. Does
-/// nothing if a pod has no name.
+/// was created. The caller passes the other pods to [`apply_client_side`], which updates them or reports their errors.
+/// Does nothing if a pod has no name.
 async fn create_missing(connection: &Connection, pods: &[Object]) -> Vec<bool> {
     if pods.iter().any(|pod| pod.meta().name.is_empty()) {
         return vec![false; pods.len()];

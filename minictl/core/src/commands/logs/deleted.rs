@@ -1,5 +1,5 @@
-//! `minictl logs --gone`: finds deleted pods (`RetainedPod` in the API) whose logs the nodes have retained, chooses among
-//! them, and prints their logs.
+//! `minictl logs --gone`: finds deleted pods (`RetainedPod` in the API) whose logs the nodes have retained, chooses
+//! among them, and prints their logs.
 
 use std::io::IsTerminal;
 

@@ -57,9 +57,9 @@ pub struct TransferOptions<'a> {
     /// The node for a PVC that has no data yet.
     pub node: Option<&'a str>,
     /// Whether other data at the target is set aside.
-    pub(crate) replaces: bool,
+    pub replaces: bool,
     /// Whether the source may be in use.
-    pub(crate) is_live: bool,
+    pub is_live: bool,
 }
 
 impl fmt::Display for Location {

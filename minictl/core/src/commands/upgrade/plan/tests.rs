@@ -119,7 +119,7 @@ fn daemons_are_grouped_by_machine_and_the_members_decide_which_servers_are_missi
         ..StoreMember::default()
     };
     let members = vec![member(1, "https://10.0.0.1:7660"), member(2, "https://[fd00::2]:7660")];
-    let mut store = StoreStatus { kind: "embedded".into(), members, ..StoreStatus::default() };
+    let mut store = StoreStatus { kind: "embedded".into(), members };
 
     let survey = Survey::assemble(reports.clone(), vec![missing(MissingKind::Server)], &store);
     let found = survey.machines.iter().map(|machine| (machine.name.as_str(), machine.daemons.len(), machine.is_leader));
