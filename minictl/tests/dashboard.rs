@@ -273,10 +273,10 @@ async fn a_team_sees_its_namespace_and_learns_what_is_hidden() {
     foreign.meta_mut().namespace = "other".into();
     fake.put(foreign);
     fake.allow_only("default");
+    fake.put_problems(ProblemList { doubts: vec!["no quorum".into()], ..ProblemList::default() });
     let page = RunningDashboard::start(&fake, &[]);
     let token = page.token();
-    // This fake behaves like an API server that does not support listing problems.
-    let parts = ["<h1>default <small>namespace", "web-1", "may not read the nodes", "could not read the problems"];
+    let parts = ["<h1>default <small>namespace", "web-1", "may not read the nodes", "incomplete: no quorum"];
     let html = page.until_shown(&token, "/", &parts);
     assert!(!html.contains("foreign") && !html.contains("all-well"), "{html}");
     for view in ["/?namespace=other", "/pod?namespace=other&name=foreign", "/app?namespace=other&kind=job&name=a"] {

@@ -72,7 +72,7 @@ async fn the_copies_are_shown_and_a_drain_names_the_last_one() {
     assert!(ok(&listed).is_empty() && listed.stderr.contains("COPIES"), "{}", listed.stderr);
     let copies = minictl(&fake, &["image", "ls", "--copies"]).await;
     let words = Vec::from_iter(ok(&copies).lines().skip(1).flat_map(str::split_whitespace));
-    assert_eq!(words, ["web:1", "abc", "current", "-", "0B", "1", "node-a"]);
+    assert_eq!(words, ["web:1", "abc", "current", "-", "0B", "1", "node-a", "<unknown>"]);
     let drained = minictl(&fake, &["drain", "node-a", "--dry-run"]).await;
     assert!(drained.stderr.contains("the last copy of these images is on node-a: web:1"), "{}", drained.stderr);
 }

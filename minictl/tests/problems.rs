@@ -85,6 +85,7 @@ async fn pending_and_silenced_problems_are_shown_and_pass_the_check() {
     let fake = fake().await;
     let mut list = two_problems();
     list.pending = list.problems.split_off(1);
+    list.pending[0].reason = "Crashed".into();
     list.pending[0].remedy = "raise the limit".into();
     list.problems[0].silence = Some(ProblemSilence { comment: "new disk".into(), ..ProblemSilence::default() });
     fake.put_problems(list);
@@ -100,7 +101,7 @@ async fn pending_and_silenced_problems_are_shown_and_pass_the_check() {
     let data: serde_json::Value = serde_json::from_str(ok(&printed)).expect("JSON");
     assert_eq!(data["problems"].as_array().map(Vec::len), Some(1));
     assert_eq!(data["problems"][0]["silence"]["comment"], "new disk");
-    assert_eq!(data["pending"][0]["reason"], "PodCrashing");
+    assert_eq!(data["pending"][0]["reason"], "Crashed");
 }
 
 #[tokio::test]

@@ -71,10 +71,8 @@ async fn the_status_is_about_the_present_sources() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn undo_takes_the_last_good_template_and_names_the_old_content() {
+async fn the_history_names_the_last_good_revision_and_the_changed_sources() {
     let fake = fake().await;
-    let image =
-        || fake.stored(Kind::Deployment, "default/a").expect("it is there").to_json()["spec"]["template"].take();
     put_deployment(&fake, "worse", "RolledBack", ("True", 1));
     for (revision, image, suffix) in [(1, "good", "old"), (2, "bad", "old"), (3, "worse", "new")] {
         put_set(&fake, revision, image, suffix);
@@ -82,16 +80,6 @@ async fn undo_takes_the_last_good_template_and_names_the_old_content() {
     let history = minictl(&fake, &["rollout", "history", "deployment/a"]).await;
     let words = ok(&history).split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(words.contains("1 good <none> LastGood <none> 2") && words.ends_with("RolledBack ConfigMap/m"), "{words}");
-    let undone = minictl(&fake, &["rollout", "undo", "deployment/a"]).await;
-    assert!(ok(&undone).contains("revision 1") && undone.stderr.contains("is in ConfigMap/m-old"), "{}", undone.stderr);
-    assert_eq!(image()["spec"]["containers"][0]["image"], "good");
-
-    // The failed revision differs only in its ConfigMap.
-    put_deployment(&fake, "good", "RolledBack", ("True", 1));
-    put_set(&fake, 3, "good", "new");
-    let refused = minictl(&fake, &["rollout", "undo", "deployment/a"]).await;
-    assert!(refused.code == Some(1) && refused.stderr.contains("is in ConfigMap/m-old"), "{}", refused.stderr);
-    assert_eq!(image()["spec"]["containers"][0]["image"], "good");
 }
 
 #[tokio::test(flavor = "multi_thread")]

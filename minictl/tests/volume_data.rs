@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use minipod_client::fake::Fake;
 use minipod_proto::data_kinds::VolumeRestore;
+use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::{BackupObject, BackupSummary, Node, Object, Pod, backup_summary};
 use minipod_proto::{Kind, Resource, manifest, volume_data};
 use serde_json::{Value, json};
@@ -140,7 +141,13 @@ async fn drain_evicts_a_pod_with_a_claim_only_if_no_node_fits() {
     assert_eq!(fake.calls("evict"), 0);
 
     let server = async {
-        end(&fake, Kind::VolumeMove, key, json!({"phase": "Failed", "message": "no node fits"})).await;
+        end(
+            &fake,
+            Kind::VolumeMove,
+            key,
+            json!({"phase": "Failed", "message": "no node fits", "reason": ErrorReason::NoNodeFits.name()}),
+        )
+        .await;
         let is_untouched = |object: Object| Pod::try_from(object).is_ok_and(|pod| !pod.is_terminating());
         while fake.stored(Kind::Pod, "default/db").is_some_and(is_untouched) {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -251,8 +258,7 @@ async fn verify_and_prune_go_on_after_a_failure() {
 
     let all = run(&fake, "backup verify --cluster").await;
     fails_with(&all, "2 of 4 failed");
-    for part in ["bank: backup b-1 is damaged: claim data: a block\\u{1b}", "shop: 1 backup, 2.0KiB of", "the cluster:"]
-    {
+    for part in ["bank: backup b-1 is damaged: PVC data: a block\\u{1b}", "shop: 1 backup, 2.0KiB of", "the cluster:"] {
         assert!(all.stdout.contains(part), "{part}: {}", all.stdout);
     }
 

@@ -308,47 +308,46 @@ pub const INLINE_PATCH: &str = "the patch";
 #[cfg(test)]
 mod tests {
     use minipod_client::Operation;
+    use minipod_proto::error_reason::with_reason;
+    use tonic::{Code, Status};
 
     use super::*;
 
+    fn hint_for(object: &str, code: Code, reason: Option<ErrorReason>) -> Option<String> {
+        let status = with_reason(Status::new(code, "any words"), reason);
+        CliError::from(ClientError::from_status(Operation::new("use", object), &status)).hint()
+    }
+
     #[test]
     fn the_hint_refers_to_the_missing_object() {
-        for (object, message, hint) in [
-            ("Pod default/web", "Pod default/web does not exist", "minictl get pods -A"),
-            ("Pod team/web", "Namespace team does not exist", "minictl create namespace team"),
-            ("Namespace team", "Namespace team does not exist", "minictl get namespaces"),
-            ("Pod default/web", "open /no/such/file: No such file or directory", ""),
+        for (object, kind, key, expected) in [
+            ("Pod default/web", Kind::Pod, "default/web", "minictl get pods -A"),
+            ("Pod team/web", Kind::Namespace, "team", "minictl create namespace team"),
+            ("Namespace team", Kind::Namespace, "team", "minictl get namespaces"),
         ] {
-            let operation = Operation::new("create", object);
-            let message = message.to_owned();
-            let found = CliError::from(ClientError::NotFound { operation, message }).hint();
-            assert!(
-                found.as_ref().map_or(hint.is_empty(), |found| !hint.is_empty() && found.ends_with(hint)),
-                "{object}: {found:?}"
-            );
+            let reason = ErrorReason::ObjectNotFound { kind, key: key.to_owned() };
+            let hint = hint_for(object, Code::NotFound, Some(reason)).expect(object);
+            assert!(hint.ends_with(expected), "{object}: {hint}");
         }
+
+        // A file in the pod is missing.
+        assert_eq!(hint_for("Pod default/web", Code::NotFound, None), None);
     }
 
     #[test]
     fn the_hint_points_to_the_unresponsive_node() {
-        let hint_for = |message: &str| {
-            let operation = Operation::new("read the logs of", "Pod team/web");
-            CliError::from(ClientError::Unavailable { operation, message: message.to_owned() }).hint()
-        };
-        for message in ["node m2 did not open a stream within 10 s", "the stream from node m2 has ended early"] {
-            assert!(hint_for(message).is_some_and(|hint| hint.ends_with("minictl describe node m2")), "{message}");
-        }
-        assert!(hint_for("the datastore cannot be reached").is_some_and(|hint| hint.starts_with("try again")));
+        let reason = ErrorReason::NodeUnreachable { node: "m2".to_owned() };
+        let hint = hint_for("Pod team/web", Code::Unavailable, Some(reason)).expect("a hint");
+        assert!(hint.ends_with("minictl describe node m2"), "{hint}");
+
+        assert!(hint_for("Pod team/web", Code::Unavailable, None).is_some_and(|hint| hint.starts_with("try again")));
     }
 
     #[test]
     fn the_hint_for_a_pod_that_has_not_started_suggests_why() {
-        let hint_for = |message: &str| {
-            let operation = Operation::new("read the logs of", "Pod team/web");
-            CliError::from(ClientError::Refused { operation, message: message.to_owned() }).hint()
-        };
-        let hint = hint_for("container \"app\" has not started yet").expect("a hint");
+        let hint = hint_for("Pod team/web", Code::FailedPrecondition, Some(ErrorReason::NotRunning)).expect("a hint");
         assert!(hint.ends_with("minictl why web -n team"), "{hint}");
-        assert_eq!(hint_for("container \"app\" has no previous run"), None);
+
+        assert_eq!(hint_for("Pod team/web", Code::FailedPrecondition, None), None);
     }
 }

@@ -110,7 +110,7 @@ mod tests {
             ProblemList { problems: vec![problem], left_out: 7, doubts: vec!["young".into()], ..Default::default() };
         let out = evaluated(Ok(list));
         assert_eq!(out.warnings[0], "deployment shop/web: it cannot wake. See: minictl why");
-        assert!(out.warnings[1].contains("7 more") && out.notes[0].ends_with(": early_reports"), "{out:?}");
+        assert!(out.warnings[1].contains("7 more") && out.notes[0].ends_with(": young"), "{out:?}");
         assert_eq!(evaluated(Ok(ProblemList { early_reports, ..Default::default() })).warnings, out.warnings[..1]);
         assert!(evaluated(Ok(ProblemList::default())).warnings.is_empty());
 

@@ -64,6 +64,22 @@ pub(super) fn objects_with(problem_kind: &str) -> Option<&'static [Kind]> {
         "MoveFailed" | "MoveStuck" | "PromotionStuck" => &[Kind::VolumeMove],
         "RestoreFailed" | "RestoreStuck" => &[Kind::VolumeRestore],
         "ImageLost" | "ImageLacksCopies" => &[Kind::ClusterImage],
+        "RecordUnreadable" => &[
+            Kind::PersistentVolumeClaim,
+            Kind::Deployment,
+            Kind::ReplicaSet,
+            Kind::Sidecar,
+            Kind::ClusterSidecar,
+            Kind::BackupDestination,
+            Kind::BackupPlan,
+            Kind::ClusterBackupPlan,
+            Kind::Job,
+            Kind::Pod,
+            Kind::Service,
+            Kind::Ingress,
+            Kind::Node,
+            Kind::Secret,
+        ],
         _ => return None,
     };
     Some(kinds)
