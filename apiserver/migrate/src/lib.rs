@@ -50,7 +50,11 @@ pub fn migrate_objects(format: u32, objects: &mut Vec<Object>) -> Vec<String> {
         return Vec::new();
     }
 
+    // A backup has no IngressClasses, and the gateway usually serves the Ingresses that name none.
+    objects.push(steps::default_ingress_class());
     let mut ingresses: HashMap<String, Change> = steps::migrate_ingresses(objects).into_iter().collect();
+    objects.pop();
+
     let mut warnings = Vec::new();
     objects.retain_mut(|object| {
         let Some(kind) = object.kind_of() else { return true };

@@ -27,7 +27,7 @@ use minipod_proto::{
     Kind,
     v1::{Object, ObjectMeta},
 };
-pub(crate) use network::migrate_ingresses;
+pub(crate) use network::{default_ingress_class, migrate_ingresses};
 use serde_json::Value as Json;
 #[cfg(test)]
 pub(crate) use workloads::uid_digest;

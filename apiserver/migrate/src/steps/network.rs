@@ -8,7 +8,10 @@ use minipod_api_types::{
 };
 use minipod_apiserver_gateway_rules::{migrate::MigratedIngress, previous_release::needs_marker};
 use minipod_kube_schema::{elements, text};
-use minipod_proto::{Kind, v1::Object};
+use minipod_proto::{
+    Kind,
+    v1::{Document, Object},
+};
 
 use super::{Change, Draft, ENFORCED, Facts, json};
 
@@ -123,6 +126,15 @@ pub(crate) fn migrate_ingresses(objects: &[Object]) -> Vec<(String, Change)> {
             Some((key, change))
         })
         .collect()
+}
+
+/// The gateway's class, as the default one.
+pub(crate) fn default_ingress_class() -> Object {
+    let mut class = Document::empty(Kind::IngressClass);
+    minipod_routing::CLASS.clone_into(&mut class.meta_mut().name);
+    class.meta_mut().annotations.insert(minipod_routing::class::IS_DEFAULT.to_owned(), "true".to_owned());
+    class.set_content(serde_json::json!({"spec": {"controller": minipod_routing::CONTROLLER}}));
+    class.into()
 }
 
 fn change_of_ingress(original: &Object, migrated: MigratedIngress) -> Option<Change> {

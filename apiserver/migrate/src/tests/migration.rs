@@ -17,7 +17,7 @@ use crate::{
     datastore::Datastore,
     migration::{EXTERNAL_IPS, OLD_DEPENDENTS, SERVICE_LINKS},
     set_aside,
-    steps::uid_digest,
+    steps::{default_ingress_class, uid_digest},
 };
 
 /// The levels of a release that is far ahead.
@@ -27,6 +27,7 @@ const ENTRIES_PER_COPY: usize = 8;
 /// A datastore of format 2, with this many copies of some objects that had no effect.
 fn old_data(copies: usize) -> Data {
     let data = Data::default();
+    data.store(&default_ingress_class());
     let mut old_dependents = Vec::new();
 
     for name in (0..copies).map(|number| format!("n{number}")) {

@@ -62,7 +62,9 @@ fn old_data_shows_the_same_objects_and_is_encrypted_by_a_rotation() {
         }
         // The migration stores the levels of a node's agent, which JSON omits.
         if kind == "nodes" {
-            new[0]["metadata"]["resourceVersion"] = old[0]["metadata"]["resourceVersion"].clone();
+            for (index, node) in new.as_array_mut().expect("nodes").iter_mut().enumerate() {
+                node["metadata"]["resourceVersion"] = old[index]["metadata"]["resourceVersion"].clone();
+            }
         }
         assert_eq!(new, *old, "{kind}");
     }
