@@ -195,13 +195,19 @@ pub fn referenced_by(pod: &Pod) -> Option<&str> {
     volume.persistent_volume_claim.as_ref().map(|source| source.claim_name.as_str())
 }
 
-/// The claim among `all` whose paths a pod uses without referring to it, and the pod's workload.
-fn find<'a>(pod: &Pod, all: &'a [HostClaim], view: &dyn ClusterView) -> Option<(&'a HostClaim, PathWorkload)> {
+/// The claim among `all` whose paths a pod uses without referring to it, and the pod's workload. The caller may know
+/// that already.
+fn find<'a>(
+    pod: &Pod,
+    workload: Option<PathWorkload>,
+    all: &'a [HostClaim],
+    view: &dyn ClusterView,
+) -> Option<(&'a HostClaim, PathWorkload)> {
     if all.is_empty() || !may_concern(pod) || pod.spec().volumes.iter().any(|volume| volume.name == VOLUME) {
         return None;
     }
 
-    let workload = PathWorkload::of(pod, view);
+    let workload = workload.unwrap_or_else(|| PathWorkload::of(pod, view));
     let candidates = all.iter().filter(|own| own.claim.namespace() == pod.namespace());
     let used = candidates.filter(|own| own.is_used_by(pod, &workload, view));
 
@@ -211,7 +217,7 @@ fn find<'a>(pod: &Pod, all: &'a [HostClaim], view: &dyn ClusterView) -> Option<(
 /// Makes a copy of a pod refer to the host claim whose paths it uses. A workload's first pod is older than the claim,
 /// and templates never refer to one.
 pub fn show_use(pod: &mut Pod, all: &[HostClaim], view: &dyn ClusterView) {
-    if let Some((claim, _)) = find(pod, all, view) {
+    if let Some((claim, _)) = find(pod, None, all, view) {
         claim.add_to(pod);
     }
 }
@@ -233,13 +239,9 @@ pub fn is_shared_by(pod: &Pod, path: &str) -> bool {
 }
 
 /// Tells the scheduler, which reads no workloads, that a pod's PersistentVolumes may be the same on all nodes.
-fn copy_shared_paths(pod: &mut Pod, view: &dyn ClusterView) {
-    if claims::of_pod(pod).is_empty() {
-        return;
-    }
-
-    let shared = PathWorkload::of(pod, view).shared;
-    if shared != workload::shared_paths(pod.meta(), pod) && !shared.is_empty() {
+fn copy_shared_paths(pod: &mut Pod, workload: &PathWorkload) {
+    let shared = &workload.shared;
+    if *shared != workload::shared_paths(pod.meta(), pod) && !shared.is_empty() {
         pod.meta_mut().annotations.insert(SHARED_HOST_PATHS.to_owned(), shared.join(","));
     }
 }
@@ -250,10 +252,15 @@ pub fn admit(pod: &mut Pod, view: &dyn ClusterView) {
         return;
     }
 
-    copy_shared_paths(pod, view);
+    let has_claims = !claims::of_pod(pod).is_empty();
+    let workload = has_claims.then(|| PathWorkload::of(pod, view));
+    if let Some(workload) = &workload {
+        copy_shared_paths(pod, workload);
+    }
+
     let mut all = HostClaim::list(view, pod.namespace());
     all.retain(|own| own.claim.meta().deletion_timestamp.is_none());
-    let Some((claim, workload)) = find(pod, &all, view) else { return };
+    let Some((claim, workload)) = find(pod, workload, &all, view) else { return };
 
     // A Compose project may follow its anchor to another node.
     let awaits_restore = if workload.is_anchored { claim.is_locked() } else { claim.is_being_restored() };
