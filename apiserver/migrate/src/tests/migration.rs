@@ -44,7 +44,7 @@ fn old_data(copies: usize) -> Data {
             object(Kind::Secret, &name, ACCOUNT, TOKEN),
             object(Kind::PersistentVolume, &name, "", "spec: {hostPath: {path: /a}}"),
             ingress(&name, "server-alias: other.example"),
-            ingress(&format!("{name}-blocked"), "upstream-vhost: $host"),
+            ingress(&format!("{name}-blocked"), "satisfy: any"),
         ] {
             data.store(&object);
         }
