@@ -1,4 +1,4 @@
-//! Elects the *leader*: the one API server that performs the controllers' writes.
+//! Elects the *leader*: the one API server that runs the workload controllers, image replication and volume jobs.
 //!
 //! A server that has something to write writes its name to one key of the datastore, and renews the key as long as it
 //! has more to write. So an idle cluster writes nothing. Another server takes over when it has seen no renewal for one
@@ -30,7 +30,8 @@ const MAX_TERM: Duration = Duration::from_secs(10);
 pub trait LeaderElection: Send + Sync {
     /// Whether no other server is the leader.
     fn may_lead(&self) -> bool;
-    /// Acquires or renews leadership. Returns whether this server is the leader.
+    /// Acquires or renews leadership. Returns whether the caller may write what it has planned. That is false right
+    /// after a takeover too, because the plan may lack the former leader's last writes.
     fn confirm(&self) -> impl Future<Output = bool> + Send;
 }
 

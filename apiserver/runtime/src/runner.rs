@@ -99,6 +99,7 @@ pub enum RunsOn<'a> {
     /// Like `EveryServer`, but only while the cluster settings enable the built-in controllers.
     EveryServerWithControllers,
     /// The other servers only queue the tasks, so that they can take over without relisting all objects.
+    /// [`Controller::reconcile`] must confirm the leadership before it writes.
     Leader(&'a Leader),
 }
 

@@ -57,18 +57,17 @@ pub async fn run(
     caught_up(&chain.registry).await;
     let outputs = GatewayOutputs { tables, statuses: PendingWrites::default(), api_writes: PendingWrites::default() };
     tokio::join!(
-        create_class(&chain),
-        writes::create_class(&chain),
+        create_ingress_class(&chain),
+        writes::create_gateway_class(&chain),
         follow(&chain, &outputs, &revisions),
         writer::run(&chain, &outputs.statuses),
         writer::run(&chain, &outputs.api_writes)
     );
 }
 
-/// In a new cluster, the built-in IngressClass is created as the default class, before the namespace `default`. If it
-/// is missing later, the cluster was upgraded or an administrator deleted it, and it must not take over another
-/// controller's Ingresses.
-async fn create_class(chain: &WriteChain) {
+/// Creates the built-in IngressClass if an upgraded cluster lacks it, or an administrator has deleted it. Unlike that of a
+/// new cluster, it is not the default class, because it must not take over another controller's Ingresses.
+async fn create_ingress_class(chain: &WriteChain) {
     let cache = &chain.registry.cache;
     loop {
         let revision = cache.revision();
@@ -84,6 +83,7 @@ async fn create_class(chain: &WriteChain) {
     }
 }
 
+/// Runs a round after each change of an object or a setting that the routes depend on.
 async fn follow(chain: &WriteChain, outputs: &GatewayOutputs, revisions: &TableRevisions) {
     let mut state = GatewayState::default();
     let registry = &chain.registry;
@@ -100,7 +100,7 @@ async fn follow(chain: &WriteChain, outputs: &GatewayOutputs, revisions: &TableR
 
         let listener = busy.as_ref().unwrap_or(&idle);
         let wake_at = state.due().unwrap_or_else(Instant::now);
-        // All arms are cancel safe.
+        // All arms are cancel safe. `None` means that changes were missed, and all objects must be read again.
         let changes: Option<Vec<States>> = tokio::select! {
             () = listener.changed() => {
                 if busy.is_some() {

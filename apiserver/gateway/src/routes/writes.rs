@@ -130,7 +130,7 @@ async fn set_status(chain: &WriteChain, entry: &CachedObject, status: &Json) -> 
 
 /// Creates the class `minipod` whenever it is missing while its CRD exists. It cannot take over a Gateway of another
 /// controller, because each Gateway specifies its class.
-pub(super) async fn create_class(chain: &WriteChain) {
+pub(super) async fn create_gateway_class(chain: &WriteChain) {
     let cache = &chain.registry.cache;
     let definition = format!("{}.{GROUP}", ApiKind::GatewayClass.plural());
     let key = Source::new(ApiKind::GatewayClass, "", CLASS).stored_key();

@@ -24,7 +24,7 @@ use minipod_volume_binding::{
 use serde_json::json;
 
 /// How long a claim remembers a deleted workload: as long as a node keeps a deleted volume.
-const KEEP_DELETED_S: i64 = 7 * 24 * 3_600;
+const KEEP_DELETED_S: i64 = minipod_proto::deleted_volumes::KEEP_HOURS as i64 * 3_600;
 const MAX_NAME_BYTES: usize = 253;
 
 /// One write.
