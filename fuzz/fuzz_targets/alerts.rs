@@ -4,7 +4,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use minipod_apiserver_alerts::{AlertMessage, Receiver};
-use minipod_proto::alerts::{AlertFormat, AlarmTarget, URL_KEY};
+use minipod_proto::alerts::{AlarmTarget, AlertFormat, URL_KEY};
 use minipod_proto::silences::{ALL_KINDS, Silence};
 use minipod_proto::v1::Time;
 

@@ -10,7 +10,9 @@ use crate::support::*;
 /// `exit_code`.
 fn gone(fake: &Fake, (name, uid): (&str, &str), hours_ago: i64, exit_code: i32) -> RetainedPod {
     let finished_at = Some(Time::from(minipod_clock::now()).plus_seconds(-hours_ago * 3_600));
-    let run = |code| Some(RetainedRun { exit_code: Some(code), has_failed: code != 0, finished_at, ..RetainedRun::default() });
+    let run = |code| {
+        Some(RetainedRun { exit_code: Some(code), has_failed: code != 0, finished_at, ..RetainedRun::default() })
+    };
     for container in ["init", "app"] {
         fake.log(&format!("default/{uid}/{container}"), &format!("{container} of {uid}\n"));
     }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use minipod_cluster_images::{ImageFailureKind, ImageQuery, ImageWork, ImageWorkResponse};
 use minipod_nodeagent::image::{ImageStore, LoadOptions, StoreOptions};
-use minipod_proto::volume_work::{Password, WantedImage};
 use minipod_proto::image_pins::{ImagePin, ImagePins};
 use minipod_proto::v1::{Pod, PodStatus};
+use minipod_proto::volume_work::{Password, WantedImage};
 
 use crate::support::fake_registry::{self, FakeRegistry, Reply, digest};
 use crate::support::registry::Registry;

@@ -6,13 +6,13 @@
 
 use std::path::PathBuf;
 
-use minipod_proto::volume_work::{self, Password, WantedImage, Work};
 use minipod_proto::v1::open_stream::Request;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{
     ConfigMap, ConfigMapVolumeSource, ImageListRequest, ImagePruneRequest, ImagePullRequest, ImageRemoveRequest,
     ImageVolumeSource, ObjectMeta, PodStatus, Volume, VolumeMount, server_message::Message as ToAgent,
 };
+use minipod_proto::volume_work::{self, Password, WantedImage, Work};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 

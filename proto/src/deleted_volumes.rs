@@ -4,8 +4,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    volume_data::copy_id,
     v1::{PersistentVolumeClaim, Time, VolumeDirectory},
+    volume_data::copy_id,
 };
 
 /// How long a deleted volume is kept. Only the hours in which its node's agent runs count.

@@ -120,19 +120,20 @@ fn largest<'a>(
 /// desired CPU and memory of a resize do not count.
 fn largest_requests(pod: &Pod, with_spec: bool) -> Result<Resources, ResourceError> {
     let status = pod.status();
-    let all = requests_by(pod.spec(), crate::injected_sidecars::outgoing_requests(pod.spec())?, &|container: &Container| {
-        let desired = container_requests(container)?;
-        // The status of an injected sidecar (`helper`) may be that of its outgoing version.
-        let found = differing_status(status, container).filter(|_| pod.spec().helper(&container.name).is_none());
-        let Some(found) = found else { return Ok(desired) };
-        let in_force = found.resources.as_ref().map(|all| &all.requests);
-        let others = std::iter::once(&found.allocated_resources).chain(in_force);
+    let all =
+        requests_by(pod.spec(), crate::injected_sidecars::outgoing_requests(pod.spec())?, &|container: &Container| {
+            let desired = container_requests(container)?;
+            // The status of an injected sidecar (`helper`) may be that of its outgoing version.
+            let found = differing_status(status, container).filter(|_| pod.spec().helper(&container.name).is_none());
+            let Some(found) = found else { return Ok(desired) };
+            let in_force = found.resources.as_ref().map(|all| &all.requests);
+            let others = std::iter::once(&found.allocated_resources).chain(in_force);
 
-        // Every resource in the status counts, because the stored ledgers were computed with this rule.
-        let mut names: Vec<&str> = vec![CPU, MEMORY];
-        names.extend(others.clone().flatten().map(|(name, _)| name.as_str()));
-        largest(desired, with_spec, &names, others)
-    })?;
+            // Every resource in the status counts, because the stored ledgers were computed with this rule.
+            let mut names: Vec<&str> = vec![CPU, MEMORY];
+            names.extend(others.clone().flatten().map(|(name, _)| name.as_str()));
+            largest(desired, with_spec, &names, others)
+        })?;
     largest_pod_level(pod, all, with_spec)
 }
 

@@ -126,7 +126,10 @@ mod tests {
         ] {
             let reason = reason.to_owned();
             let default_container = "app".to_owned();
-            assert_eq!(RetainedPod { containers, reason, default_container, ..RetainedPod::default() }.ending(), expected);
+            assert_eq!(
+                RetainedPod { containers, reason, default_container, ..RetainedPod::default() }.ending(),
+                expected
+            );
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use minipod_api_types::ClusterView;
-use minipod_proto::{Kind, volume_work::Password, v1::object};
+use minipod_proto::{Kind, v1::object, volume_work::Password};
 
 /// Only these keys of a pull Secret are sent to a node.
 const DOCKER_CONFIG_KEYS: [&str; 2] = [".dockerconfigjson", ".dockercfg"];

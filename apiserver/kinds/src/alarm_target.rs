@@ -3,12 +3,12 @@
 use std::ops::RangeInclusive;
 
 use minipod_proto::{
-    alerts::{AlertFormat, AlarmTargetSpec, GROUP_SECONDS, HEARTBEAT_SECONDS, MinSeverity},
+    alerts::{AlarmTargetSpec, AlertFormat, GROUP_SECONDS, HEARTBEAT_SECONDS, MinSeverity},
     names::{dns_label, dns_subdomain},
     problem::Problem,
 };
 
-use crate::{ObjectDraft, volume_data::spec_problems, storage::name, strategy::Strategy};
+use crate::{ObjectDraft, storage::name, strategy::Strategy, volume_data::spec_problems};
 
 /// The cluster name appears in the title of each alert.
 const MAX_CLUSTER_NAME_CHARS: usize = 63;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use minipod_proto::{volume_work::WantedImage, image_pins::ImagePin};
+use minipod_proto::{image_pins::ImagePin, volume_work::WantedImage};
 use serde::{Deserialize, Serialize};
 
 /// How often an agent sends the frame `pulling` while it works on a query, to show that it does not hang.

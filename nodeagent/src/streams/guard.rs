@@ -1,9 +1,9 @@
 //! Protects the node's volumes and images from an API server whose datastore the node does not follow. That server's
 //! records do not say what is still needed.
 
-use minipod_proto::volume_work;
 use minipod_proto::v1::open_stream::Request;
 use minipod_proto::volume_transfer::TransferWork;
+use minipod_proto::volume_work;
 use tonic::Status;
 
 use crate::api::cluster::Membership;

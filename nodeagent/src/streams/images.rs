@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minipod_component_base::blocking_pipe::Writer;
-use minipod_proto::volume_work::WantedImage;
 use minipod_proto::error_reason::{self, ErrorReason};
 use minipod_proto::images::FREE_SPACE_HINT;
 use minipod_proto::v1::tunnel_frame::Frame;
@@ -14,6 +13,7 @@ use minipod_proto::v1::{
     ImageInfo, ImageListResponse, ImageLoadResponse, ImageLoadStart, ImagePruneRequest, ImagePullProgress,
     ImagePullRequest, ImageRemoveRequest, ImageSaveRequest,
 };
+use minipod_proto::volume_work::WantedImage;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;

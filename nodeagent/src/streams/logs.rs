@@ -9,7 +9,7 @@ use minipod_clock::Timers;
 use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::v1::retained_logs_query::Question;
 use minipod_proto::v1::tunnel_frame::Frame;
-use minipod_proto::v1::{RetainedPodLogsRequest, RetainedLogsQuery, LogsRequest, Time};
+use minipod_proto::v1::{LogsRequest, RetainedLogsQuery, RetainedPodLogsRequest, Time};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use minipod_proto::volume_work;
 use minipod_proto::volume_transfer::TransferWork;
+use minipod_proto::volume_work;
 use tonic::Status;
 
-use super::volume_work::run_on_thread;
 use super::tunnel::Tunnel;
+use super::volume_work::run_on_thread;
 use crate::volume_data::ClaimData;
 
 pub(super) async fn serve(tunnel: &mut Tunnel, data: &Arc<ClaimData>, work: &[u8]) -> Result<(), Status> {

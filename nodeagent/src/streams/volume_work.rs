@@ -5,17 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use minipod_proto::volume_work::{self, Order, Report, Work};
 use minipod_proto::v1::TunnelFrame;
 use minipod_proto::v1::tunnel_frame::Frame;
+use minipod_proto::volume_work::{self, Order, Report, Work};
 use prost::bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Status, Streaming};
 
 use super::tunnel::{Tunnel, frame};
+use crate::pod::images::Images;
 use crate::volume_data::ClaimData;
 use crate::volume_data::channel::{self, OperationChannel, OperationFeed};
-use crate::pod::images::Images;
 
 /// The interval between progress reports.
 const PROGRESS_EVERY: Duration = Duration::from_millis(250);

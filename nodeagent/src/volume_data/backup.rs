@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 
 use minipod_backup::{PreCopy, Repository, SavedVolume, SourceVolume};
 use minipod_component_base::blocking_pipe::Reader;
-use minipod_proto::volume_work::{BackupSource, CopyName, Order, Password, Report, SavedClaim};
 use minipod_proto::host_paths::RESTORE_DIRECTORY;
 use minipod_proto::v1::Time;
+use minipod_proto::volume_work::{BackupSource, CopyName, Order, Password, Report, SavedClaim};
 use minipod_tree_copy::SyncPoint;
 use tonic::Status;
 

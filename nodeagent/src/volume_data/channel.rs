@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use minipod_component_base::blocking_pipe::{Reader, Writer, closed};
-use minipod_proto::volume_work::{self, FRAME_BYTES, Order, Report};
 use minipod_proto::v1::{TunnelFrame, tunnel_frame::Frame};
+use minipod_proto::volume_work::{self, FRAME_BYTES, Order, Report};
 use prost::bytes::Bytes;
 use tokio::sync::mpsc;
 use tonic::Status;

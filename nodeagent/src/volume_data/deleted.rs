@@ -36,9 +36,9 @@ mod tests {
     use tonic::Status;
 
     use super::*;
-    use crate::volume_data::{ClaimData, channel};
     use crate::freezer::Freezer;
     use crate::paths::Paths;
+    use crate::volume_data::{ClaimData, channel};
     use crate::volumes::disk::BtrfsDisk;
 
     /// Performs a request whose API server has already disconnected.

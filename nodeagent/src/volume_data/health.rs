@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use minipod_component_base::lock;
 use minipod_fs::{FileError, file_error};
-use minipod_proto::volume_work::{CopyName, DiskHealth};
 use minipod_proto::v1::Time;
+use minipod_proto::volume_work::{CopyName, DiskHealth};
 use minipod_scrub::{Area, Pass, ScrubError, ScrubTarget, Scrubber};
 
 use super::copies::PARTIAL_DISK_PREFIX;

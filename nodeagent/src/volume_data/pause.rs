@@ -5,10 +5,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use minipod_proto::Resource;
-use minipod_proto::volume_work::PAUSE_EXCEEDED;
 use minipod_proto::error_reason::ErrorReason;
 use minipod_proto::host_paths::HostPaths;
 use minipod_proto::v1::{Pod, PodSpec, Volume};
+use minipod_proto::volume_work::PAUSE_EXCEEDED;
 use minipod_volume_binding::writers::{Storage, overlap, written_by};
 use tonic::Status;
 

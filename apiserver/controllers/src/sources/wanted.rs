@@ -27,7 +27,8 @@ pub(crate) struct WantedSources {
 impl WantedSources {
     /// `earlier` has the copies that the Deployment knows, the most recent first.
     pub fn of(deployment: &StoredDocument, earlier: &[SourceTable], view: &dyn ClusterView) -> WantedSources {
-        let mut wanted = WantedSources { is_guarded: guarded_rollouts::is_guarded(deployment.meta()), ..Default::default() };
+        let mut wanted =
+            WantedSources { is_guarded: guarded_rollouts::is_guarded(deployment.meta()), ..Default::default() };
         let Some(mut pod) = wanted.is_guarded.then(|| templates::pod_of(&deployment.object)).flatten() else {
             return wanted;
         };

@@ -7,11 +7,11 @@ use minipod_api_types::{
 };
 use minipod_kube_schema::rules::at;
 use minipod_proto::{
-    volume_data::Policy,
     claims,
     names::{Check, dns_subdomain, qualified_name},
     problem::{Problem, Reason},
     quantity::Quantity,
+    volume_data::Policy,
 };
 
 use super::name;

@@ -5,8 +5,8 @@ use std::{cmp::Reverse, sync::Arc};
 
 use minipod_api_types::{IngressClass, IngressSpec};
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
-use minipod_apiserver_http::notes;
 use minipod_apiserver_gateway_rules::settings::HSTS_BY_DEFAULT;
+use minipod_apiserver_http::notes;
 use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{

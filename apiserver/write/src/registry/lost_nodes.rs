@@ -9,10 +9,11 @@ use minipod_apiserver_kinds::{self as kinds, WriteContext};
 use minipod_apiserver_storage::{CommitOutcome, Guard, error::ApiError};
 use minipod_component_base::trace::{PodName, Span};
 use minipod_proto::{
-    Kind, Resource, volume_data,
+    Kind, Resource,
     disruption::DISRUPTION_TARGET,
     injected_sidecars::Role,
     v1::{Object, Pod, Time},
+    volume_data,
 };
 
 use super::{Registry, UpdateDecision, delete, evict};

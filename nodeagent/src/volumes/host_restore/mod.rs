@@ -23,8 +23,8 @@ use std::sync::{Mutex, PoisonError};
 
 use minipod_fs::replace::sync_parent;
 use minipod_fs::{FileError, file_error};
-use minipod_proto::volume_data::split_copy_id;
 use minipod_proto::v1::Time;
+use minipod_proto::volume_data::split_copy_id;
 use minipod_scrub::protected::ProtectedFile;
 
 pub(crate) use self::exchange::{Journal, Stage};

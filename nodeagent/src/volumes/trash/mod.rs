@@ -21,9 +21,9 @@ use std::sync::Mutex;
 use minipod_component_base::lock;
 use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_fs::{FileError, file_error, ignore_absence};
+use minipod_proto::deleted_volumes::DeletedVolume;
 use minipod_proto::volume_data::split_copy_id;
 use minipod_proto::volume_work::disk_file_bytes;
-use minipod_proto::deleted_volumes::DeletedVolume;
 
 pub use self::janitor::Janitor;
 use crate::node::machine::FileSystem;

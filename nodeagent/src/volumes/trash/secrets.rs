@@ -4,9 +4,9 @@
 use std::path::{Path, PathBuf};
 
 use minipod_component_base::lock;
-use minipod_proto::volume_data::split_copy_id;
 use minipod_proto::references::{Reference, references};
 use minipod_proto::v1::Pod;
+use minipod_proto::volume_data::split_copy_id;
 
 use super::{CHANGING, RECORDS, write_file};
 

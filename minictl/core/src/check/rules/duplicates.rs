@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_proto::injected_sidecars::Role;
-use minipod_proto::v1::{PodSidecar, PodRemains};
+use minipod_proto::v1::{PodRemains, PodSidecar};
 use minipod_proto::{Resource, node_loss};
 
 use super::{ByUid, all_pod_resources, describe_process, live_runs};

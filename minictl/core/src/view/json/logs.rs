@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use minipod_proto::v1::{RetainedPod, RetainedPodList, MicroTime, Time};
+use minipod_proto::v1::{MicroTime, RetainedPod, RetainedPodList, Time};
 use minipod_routing::control::AccessLogEntry;
 use serde::Serialize;
 
