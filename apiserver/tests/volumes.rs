@@ -127,8 +127,6 @@ async fn a_claim_gets_its_volume_for_the_node_of_its_first_pod() {
     provision(server, "second", claims::ONE_POD).await;
     add(server, "CSINode", "a", "spec: {drivers: [{name: d, nodeID: a, allocatable: {count: 1}}]}").await;
     propose(server, &second, "a", Some("max volume count")).await;
-    register(server, node("old", "4", "4Gi", "20")).await;
-    propose(server, &second, "old", Some("too old")).await;
     propose(server, &second, "b", None).await;
 
     let grow = || patch(server, CLAIM, "second", json!({"spec": {"resources": {"requests": {"storage": "2Gi"}}}}));

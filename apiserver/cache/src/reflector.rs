@@ -3,7 +3,11 @@
 //! A *locked* Secret is one that this server cannot decrypt. Only a full list updates the set of locked Secrets, so the
 //! reflector relists when such a Secret changes, or when a key arrives that may decrypt it.
 
-use std::{pin::Pin, sync::Arc, time::Duration};
+use std::{
+    pin::Pin,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use minipod_apiserver_storage::{PREFIX, Storage, StoreError, keys, timelines::Continuity};
 use minipod_component_base::{backoff::Backoff, shutdown::Shutdown};
@@ -22,6 +26,9 @@ const BOOKMARK: Duration = Duration::from_secs(10);
 
 /// A client's watch is paused after one to two of these intervals without a read, see [`Cache::pause_stalled_watches`].
 const STALL_CHECK: Duration = Duration::from_secs(2);
+
+/// Failures are not logged for this long, because a datastore that is starting has no leader yet.
+const QUIET_START: Duration = Duration::from_secs(1);
 
 /// Makes the datastore fit to be served, as the migration does. It must be cancel safe.
 pub type PrepareStore = Box<dyn Fn() -> Pin<Box<dyn Future<Output = Result<(), StoreError>> + Send>> + Send + Sync>;
@@ -66,6 +73,8 @@ async fn run(cache: &Cache, storage: &Storage, prepare: &PrepareStore) {
     let mut needs_list = true;
     let mut was_out_of_contact = true;
     let mut keys = storage.keys().subscribe();
+    let started = Instant::now();
+    let mut logged = String::new();
     loop {
         let done = if was_out_of_contact {
             match resume_contact(cache, storage, prepare).await {
@@ -101,10 +110,15 @@ async fn run(cache: &Cache, storage: &Storage, prepare: &PrepareStore) {
                 needs_list = true;
             }
             Err(error) => {
-                if cache.unhealthy_reason().is_none() {
+                // Before the first list, all other tasks wait, so only this one can say what is wrong.
+                let reason = error.to_string();
+                let holds_up_start = cache.revision() == 0 && started.elapsed() > QUIET_START && reason != logged;
+                if cache.unhealthy_reason().is_none() || holds_up_start {
                     tracing::warn!(%error, "the datastore's changes cannot be followed; trying again");
+                    logged.clone_from(&reason);
                 }
-                cache.set_sync_error(Some(error.to_string()));
+
+                cache.set_sync_error(Some(reason));
                 was_out_of_contact = true;
                 tokio::time::sleep(backoff.next_wait()).await;
             }
