@@ -7,12 +7,14 @@ mod shared_pods;
 mod unreadable_records;
 mod volume_names;
 
+use std::convert::Infallible;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use minipod_api_types::Service;
 use minipod_api_types::image_updates::{AUTHOR, SCHEDULE};
 use minipod_api_types::revision_record::{PINS, REQUEST};
+use minipod_client::Query;
 use minipod_client::fake::Fake;
 use minipod_cluster_images::{ClusterImage, ImageVersion};
 use minipod_proto::v1::Object;
@@ -36,6 +38,9 @@ services:
 volumes: {data: {}}
 ";
 
+/// The annotation in which the simulated controller leaves the last revision request.
+const TAKEN_REQUEST: &str = "example.com/taken-request";
+
 fn project(text: &str) -> TempDir {
     let dir = tempfile::tempdir().expect("a directory");
     file(dir.path(), "compose.yaml", text);
@@ -43,9 +48,43 @@ fn project(text: &str) -> TempDir {
     dir
 }
 
+/// Runs a command while [`accept_rollouts`] runs.
 async fn compose(fake: &Fake, dir: &TempDir, words: &str) -> CommandOutput {
     let path = dir.path().join("compose.yaml").display().to_string();
-    minictl(fake, &["compose", "-f", &path].into_iter().chain(words.split(' ')).collect::<Vec<_>>()).await
+    let words: Vec<&str> = ["compose", "-f", &path].into_iter().chain(words.split(' ')).collect();
+
+    tokio::select! {
+        ran = minictl(fake, &words) => ran,
+        never = accept_rollouts(fake) => match never {},
+    }
+}
+
+/// Acts as the controller, apart from the pods: gives each new Deployment a good verdict, and moves each revision
+/// request to [`TAKEN_REQUEST`].
+async fn accept_rollouts(fake: &Fake) -> Infallible {
+    let client = fake.client().expect("a client");
+    loop {
+        for deployment in client.list_objects(Kind::Deployment, &Query::namespace("shop")).await.expect("a list").items
+        {
+            let meta = deployment.meta();
+            let mut annotations = Value::Null;
+            if !meta.annotations.contains_key(guarded_rollouts::RECORD) {
+                let verdict = json!({"phase": "Released", "set": format!("{}-1", meta.name)});
+                annotations[guarded_rollouts::RECORD] = verdict.to_string().into();
+            }
+            if let Some(request) = meta.annotations.get(REQUEST) {
+                annotations[TAKEN_REQUEST] = request.as_str().into();
+                annotations[REQUEST] = Value::Null;
+            }
+
+            if !annotations.is_null() {
+                let patch = json!({"metadata": {"resourceVersion": meta.resource_version, "annotations": annotations}});
+                // After a conflict, the next round tries again.
+                let _ = client.patch_object(Kind::Deployment, "shop", &meta.name, &patch.to_string()).await;
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
 }
 
 fn has(fake: &Fake, kind: Kind, name: &str) -> bool {
@@ -422,10 +461,10 @@ async fn nothing_changes_while_a_new_image_cannot_be_inspected() {
     assert_eq!(fake.revision(), revision);
 }
 
-/// Acts as the controller: takes up the request of `db`, and records that it serves this digest.
+/// Acts as the controller: forgets the last request of `db`, and records that it serves this digest.
 async fn serve_digest(fake: &Fake, digest: &str) {
     let verdict = json!({"phase": "Released", "set": "db-1", "stable": "db-1"}).to_string();
-    let annotations = json!({guarded_rollouts::RECORD: verdict, REQUEST: null});
+    let annotations = json!({guarded_rollouts::RECORD: verdict, TAKEN_REQUEST: null});
     change(fake, "db", json!({"metadata": {"annotations": annotations}})).await;
 
     let uid = deployment(fake, "db")["metadata"]["uid"].take();
@@ -436,14 +475,14 @@ async fn serve_digest(fake: &Fake, digest: &str) {
     fake.put(Object::from_json(Kind::ReplicaSet, set).expect("a ReplicaSet"));
 }
 
-/// Runs a command, and returns the revision request that `db` then has.
+/// Runs a command, and returns the revision request that `db` has got since [`serve_digest`].
 async fn request_after(fake: &Fake, dir: &TempDir, words: &str) -> String {
     ok(&compose(fake, dir, words).await);
     request_of(fake)
 }
 
 fn request_of(fake: &Fake) -> String {
-    deployment(fake, "db")["metadata"]["annotations"][REQUEST].as_str().unwrap_or_default().to_owned()
+    deployment(fake, "db")["metadata"]["annotations"][TAKEN_REQUEST].as_str().unwrap_or_default().to_owned()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -524,7 +563,7 @@ async fn up_ignores_a_pull_if_the_version_has_changed_since() {
 
     let ran = compose(&fake, &dir, "up db").await;
     assert!(ran.code == Some(0) && ran.stderr.contains("db: ignores db@17"), "{}", ran.stderr);
-    assert_eq!(deployment(&fake, "db")["metadata"]["annotations"][REQUEST], Value::Null);
+    assert_eq!(request_of(&fake), "");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -562,7 +601,7 @@ async fn no_pull_moves_a_tag_that_has_automatic_updates() {
     for words in ["up db", "up db --pull always", "pull"] {
         let ran = compose(&fake, &dir, words).await;
         assert!(ran.code == Some(0) && ran.stderr.contains("automatic updates are on"), "{words}: {}", ran.stderr);
-        assert_eq!(deployment(&fake, "db")["metadata"]["annotations"][REQUEST], Value::Null, "{words}");
+        assert_eq!(request_of(&fake), "", "{words}");
         assert!(!has(&fake, Kind::ConfigMap, "minipod.compose-images"), "{words}");
     }
     assert_eq!(migration_image_after(&fake, &dir, "up --pull always").await, "db@sha256:16");
