@@ -64,23 +64,20 @@ async fn compose(fake: &Fake, dir: &TempDir, words: &str) -> CommandOutput {
 async fn accept_rollouts(fake: &Fake) -> Infallible {
     let client = fake.client().expect("a client");
     loop {
-        for deployment in client.list_objects(Kind::Deployment, &Query::namespace("shop")).await.expect("a list").items
-        {
-            let meta = deployment.meta();
-            let mut annotations = Value::Null;
-            if !meta.annotations.contains_key(guarded_rollouts::RECORD) {
-                let verdict = json!({"phase": "Released", "set": format!("{}-1", meta.name)});
-                annotations[guarded_rollouts::RECORD] = verdict.to_string().into();
-            }
-            if let Some(request) = meta.annotations.get(REQUEST) {
-                annotations[TAKEN_REQUEST] = request.as_str().into();
-                annotations[REQUEST] = Value::Null;
+        let listed = client.list_objects(Kind::Deployment, &Query::namespace("shop")).await.expect("a list");
+        for old in listed.items {
+            let mut new = old.clone();
+            let meta = new.meta_mut().expect("metadata");
+
+            let verdict = json!({"phase": "Released", "set": format!("{}-1", meta.name)});
+            meta.annotations.entry(guarded_rollouts::RECORD.to_owned()).or_insert(verdict.to_string());
+            if let Some(request) = meta.annotations.remove(REQUEST) {
+                meta.annotations.insert(TAKEN_REQUEST.to_owned(), request);
             }
 
-            if !annotations.is_null() {
-                let patch = json!({"metadata": {"resourceVersion": meta.resource_version, "annotations": annotations}});
+            if new != old {
                 // After a conflict, the next round tries again.
-                let _ = client.patch_object(Kind::Deployment, "shop", &meta.name, &patch.to_string()).await;
+                let _ = client.update_object(new, false).await;
             }
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
