@@ -282,6 +282,34 @@ fn only_an_administrator_who_names_a_record_repairs_it() {
 }
 
 #[test]
+fn no_repair_makes_a_pvc_forget_its_directory() {
+    const KEY: &str = "minipod.dev/data";
+    let admin = User { groups: vec![minipod_identity::user::MASTERS.to_owned()], ..User::default() };
+    let context = WriteContext { client: Some(&admin), ..WriteContext::default() };
+    let claim = |record: &str, repair: &str| {
+        let directory = (minipod_proto::claims::DIRECTORY, "/claims/shop_data_2.u");
+        let mut claim =
+            with_entries(Kind::PersistentVolumeClaim, &[directory, (KEY, record), ("minipod.dev/repair", repair)]);
+        claim.meta_mut().expect("metadata").uid = "u".to_owned();
+        claim
+    };
+
+    let current = r#"{"uid":"u","epoch":2}"#;
+    for (stored, sent, is_accepted) in [
+        ("{", current, true),
+        ("", current, true),
+        ("{", r#"{"uid":"u","epoch":1}"#, false),
+        ("{", "{}", false),
+        ("{", "", false),
+    ] {
+        match prepare_update(&claim(stored, ""), &mut claim(sent, KEY), Subresource::None, &context) {
+            Ok(()) => assert!(is_accepted, "{sent}"),
+            Err(error) => assert!(!is_accepted && error.to_string().contains(r#""epoch":2"#), "{sent}: {error}"),
+        }
+    }
+}
+
+#[test]
 fn a_reservation_comes_from_no_template_and_follows_to_no_other_node() {
     use minipod_volume_binding::SELECTED_FOR;
     let on = |node| {

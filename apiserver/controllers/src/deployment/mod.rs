@@ -135,8 +135,13 @@ impl RolloutState<'_> {
 
 pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &mut ControllerPlan) {
     let Some(owned) = deployment.adopt_children((context.view, Kind::ReplicaSet), |_| true, plan) else { return };
-    let Some(mut sets) = StoredReplicaSet::read_all(owned, plan) else { return };
-    let Some(records) = plan.require(DeploymentRecords::read(deployment.meta())) else { return };
+    let Some(sets) = ReconciledObject::read_all(owned, plan) else { return };
+    let records = plan.require(DeploymentRecords::read(deployment.meta()));
+    let Some((records, pins)) = records.zip(plan.require(StoredReplicaSet::read_pins(&sets))) else {
+        return status::write_counts(deployment, &sets, context, plan);
+    };
+
+    let mut sets = StoredReplicaSet::all(sets, pins);
     let DeploymentRecords { verdict, rollout: record, desired: stored, request } = records;
     let spec = deployment.spec();
     let view = context.view;

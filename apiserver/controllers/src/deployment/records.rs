@@ -1,5 +1,5 @@
-//! Reads the records of a Deployment and its ReplicaSets, once for each plan. If one is unreadable, nothing is planned:
-//! a rollout that had forgotten its last good revision could not return to it.
+//! Reads the records of a Deployment and its ReplicaSets, once for each plan. If one is unreadable, only the status
+//! changes: a rollout that had forgotten its last good revision could not return to it.
 
 use std::ops::Deref;
 
@@ -16,7 +16,7 @@ use minipod_proto::{
 };
 
 use super::{desired::DesiredRevision, guarded::RolloutRecord};
-use crate::{ControllerPlan, SharedObject, workload::ReconciledObject};
+use crate::workload::ReconciledObject;
 
 /// The records that only the controllers read in full.
 pub const RECORDS: &[RecordType] =
@@ -52,14 +52,13 @@ pub(crate) struct StoredReplicaSet {
 }
 
 impl StoredReplicaSet {
-    /// Reads all ReplicaSets or none.
-    pub fn read_all(objects: Vec<SharedObject>, plan: &mut ControllerPlan) -> Option<Vec<StoredReplicaSet>> {
-        let mut sets = Vec::with_capacity(objects.len());
-        for set in ReconciledObject::<ReplicaSet>::read_all(objects, plan)? {
-            let pins = plan.require(pins_of(set.meta()))?;
-            sets.push(StoredReplicaSet { set, pins });
-        }
-        Some(sets)
+    /// The pins of each ReplicaSet, for [`StoredReplicaSet::all`].
+    pub fn read_pins(sets: &[ReconciledObject<ReplicaSet>]) -> Result<Vec<ImagePins>, RecordError> {
+        sets.iter().map(|set| pins_of(set.meta())).collect()
+    }
+
+    pub fn all(sets: Vec<ReconciledObject<ReplicaSet>>, pins: Vec<ImagePins>) -> Vec<StoredReplicaSet> {
+        sets.into_iter().zip(pins).map(|(set, pins)| StoredReplicaSet { set, pins }).collect()
     }
 }
 

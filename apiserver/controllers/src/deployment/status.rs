@@ -1,7 +1,7 @@
 //! Computes the status of a Deployment from the statuses of its ReplicaSets. `release` is the API's term for a guarded
 //! rollout, which rolls back automatically if new pods fail.
 
-use minipod_api_types::DeploymentStatus;
+use minipod_api_types::{DeploymentStatus, ReplicaSet};
 use minipod_proto::{
     Kind,
     guarded_rollouts::{self, RolloutPhase},
@@ -13,12 +13,13 @@ use super::{
     REVISION, RolloutState, StoredDeployment, StoredReplicaSet,
     desired::note_desired,
     guarded::{self, GuardedRollout},
+    scaling::Limits,
 };
 use crate::{
     Conditions, ControllerPlan, PlanContext, PlannedWrite,
     owner::{document, is_same_but_for_zeros},
     sleep::{self, Rollout},
-    workload::with_conditions,
+    workload::{ReconciledObject, with_conditions},
 };
 
 const FAILURE: &str = "ReplicaFailure";
@@ -75,10 +76,9 @@ pub(super) fn write(
     if let Some(found) = of_sleep.cannot_wake.as_ref().filter(|_| of_sleep.state().is_some_and(State::is_down)) {
         let message = format!("it cannot wake: {}", found.message);
         conditions.set("Available", "False", "MinimumReplicasUnavailable", &message);
-    } else if available >= limits.min_available() || (conditions.is_true("Available") && is_waking()) {
-        conditions.set("Available", "True", "MinimumReplicasAvailable", "enough pods are available");
     } else {
-        conditions.set("Available", "False", "MinimumReplicasUnavailable", "too few pods are available");
+        let is_available = available >= limits.min_available() || (conditions.is_true("Available") && is_waking());
+        set_available(&mut conditions, is_available);
     }
     let mut meta = deployment.meta().clone();
     meta.annotations.extend(new.map(|(_, revision)| (REVISION.to_owned(), revision.to_string())));
@@ -126,6 +126,42 @@ pub(super) fn write(
         plan.writes.push(PlannedWrite::Status(document(Kind::Deployment, meta, content)));
     }
     is_complete
+}
+
+/// Keeps the numbers of pods true while an unreadable record holds the rollout. The observed generation stays.
+pub(super) fn write_counts(
+    deployment: &StoredDeployment,
+    sets: &[ReconciledObject<ReplicaSet>],
+    context: &PlanContext,
+    plan: &mut ControllerPlan,
+) {
+    let stored = deployment.status();
+    let replicas: i64 = sets.iter().map(|set| set.status().replicas).sum();
+    let available: i64 = sets.iter().map(|set| set.status().available_replicas).sum();
+    let counts = DeploymentStatus {
+        replicas,
+        updated_replicas: stored.updated_replicas.min(replicas),
+        ready_replicas: sets.iter().map(|set| set.status().ready_replicas).sum(),
+        available_replicas: available,
+        unavailable_replicas: (deployment.spec().replicas - available).max(0),
+        ..stored.clone()
+    };
+
+    let mut conditions = Conditions::of(deployment.status_json(), context.now, Some("lastUpdateTime"));
+    set_available(&mut conditions, available >= Limits::of(deployment.spec()).min_available());
+
+    let status = with_conditions(&counts, conditions);
+    if !is_same_but_for_zeros(deployment.status_json(), &status) {
+        plan.writes.push(PlannedWrite::Status(deployment.edited_copy(|json| json["status"] = status)));
+    }
+}
+
+fn set_available(conditions: &mut Conditions, is_available: bool) {
+    if is_available {
+        conditions.set("Available", "True", "MinimumReplicasAvailable", "enough pods are available");
+    } else {
+        conditions.set("Available", "False", "MinimumReplicasUnavailable", "too few pods are available");
+    }
 }
 
 fn has_progressed(before: &DeploymentStatus, after: &DeploymentStatus) -> bool {

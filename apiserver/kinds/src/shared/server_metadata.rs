@@ -5,7 +5,14 @@ use std::collections::BTreeMap;
 
 use minipod_identity::user::MASTERS;
 use minipod_kube_schema::RuleError;
-use minipod_proto::{Kind, problem::Problem, v1::ObjectMeta};
+use minipod_proto::{
+    Kind, Resource,
+    annotation_record::AnnotationRecord,
+    claims::Directory,
+    problem::Problem,
+    v1::{Object, ObjectMeta, PersistentVolumeClaim},
+    volume_data::{DataRecord, split_copy_id},
+};
 
 use crate::{Subresource, WriteContext, properties_of};
 
@@ -45,7 +52,7 @@ impl Repair {
     /// Takes the annotation [`REPAIR`] out of a sent object.
     ///
     /// # Errors
-    /// When the sender is no administrator, or the stored object has no such record.
+    /// When the sender is no administrator, or neither object has such a record.
     pub fn take(
         stored: &ObjectMeta,
         sent: &mut ObjectMeta,
@@ -55,21 +62,45 @@ impl Repair {
         if !user.is_in(MASTERS) {
             return Err(RuleError::Forbidden(format!("the annotation {REPAIR} is only for the group {MASTERS}")));
         }
-        if !key.starts_with(OWN_PREFIX) || !stored.annotations.contains_key(&key) {
-            let wanted = format!("the key of a stored annotation that begins with {OWN_PREFIX}");
+
+        let value = sent.annotations.get(&key).cloned();
+        if !key.starts_with(OWN_PREFIX) || !(value.is_some() || stored.annotations.contains_key(&key)) {
+            let wanted = format!("the key of a stored or sent annotation that begins with {OWN_PREFIX}");
             return Err(Problem::found(format!("metadata.annotations[{REPAIR}]"), key, wanted).into());
         }
 
-        Ok(Some(Repair { value: sent.annotations.get(&key).cloned(), key }))
+        Ok(Some(Repair { key, value }))
     }
 
     /// Overrides the rules that have restored the stored record.
-    pub fn apply(self, meta: &mut ObjectMeta) {
-        match self.value {
-            Some(value) => meta.annotations.insert(self.key, value),
+    ///
+    /// # Errors
+    /// When a PVC would forget which directory has its data.
+    pub fn apply(self, object: &mut Object) -> Result<(), RuleError> {
+        let Some(meta) = object.meta_mut() else { return Ok(()) };
+        match &self.value {
+            Some(value) => meta.annotations.insert(self.key.clone(), value.clone()),
             None => meta.annotations.remove(&self.key),
         };
+
+        match object.as_claim() {
+            Some(claim) if self.key == DataRecord::KEY => check_epoch(claim, &self.value.unwrap_or_default()),
+            _ => Ok(()),
+        }
     }
+}
+
+/// Refuses a missing or outdated record, with which the PVC's intact data would count as lost.
+fn check_epoch(claim: &PersistentVolumeClaim, sent: &str) -> Result<(), RuleError> {
+    let (Directory::At(path), Ok(record)) = (claim.directory(), claim.data()) else { return Ok(()) };
+    let (_, epoch) = split_copy_id(path.rsplit('_').next().unwrap_or_default());
+    if record.epoch >= epoch {
+        return Ok(());
+    }
+
+    let least = DataRecord { uid: claim.uid().to_owned(), epoch, last_epoch: epoch, ..DataRecord::default() };
+    let wanted = format!("a record of the directory {path}, such as {}", least.to_annotation());
+    Err(Problem::found(format!("metadata.annotations[{}]", DataRecord::KEY), sent, wanted).into())
 }
 
 /// Copies an entry, or its absence.

@@ -36,7 +36,7 @@ pub fn prepare_update(
         document::copy_status(old, new);
         strategy_of(kind).prepare_update(old, new, context);
         if let Some(repair) = repair {
-            repair.apply(new.meta_mut());
+            repair.apply(new.maybe_without_text_mut())?;
         }
     } else {
         let sent = std::mem::replace(new, old.parsed_copy());

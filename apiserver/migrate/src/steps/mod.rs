@@ -65,6 +65,8 @@ pub(crate) struct Facts {
     pub ignored_owners: IgnoredOwners,
     /// Whether no pod has had environment variables for Services yet.
     pub lacks_service_links: bool,
+    /// Whether the gateway's IngressClass is stored.
+    pub has_gateway_class: bool,
     /// The uids of the objects that are set aside as a whole.
     pub removed_uids: HashSet<String>,
     pub node_addresses: HashSet<String>,
@@ -81,10 +83,11 @@ pub(crate) enum IgnoredOwners {
 }
 
 impl Facts {
-    /// The kinds that [`Facts::learn`] needs: Nodes, and all that can be set aside as a whole.
+    /// The kinds that [`Facts::learn`] needs: Nodes, IngressClasses, and all that can be set aside as a whole.
     pub const KINDS: &[Kind] = &[
         Kind::CertificateSigningRequest,
         Kind::HorizontalPodAutoscaler,
+        Kind::IngressClass,
         Kind::Node,
         Kind::PersistentVolume,
         Kind::ResourceQuota,
@@ -97,9 +100,16 @@ impl Facts {
     pub fn learn(&mut self, object: &Object) {
         if let Some(node) = object.as_node() {
             self.node_addresses.extend(node.status().addresses.iter().map(|address| address.address.clone()));
+        } else if object.kind_of() == Some(Kind::IngressClass) {
+            self.has_gateway_class |= object.meta().name == minipod_routing::CLASS;
         } else if migrate(object, &Facts::default()).is_some_and(|change| change.object.is_none()) {
             self.removed_uids.insert(object.meta().uid.clone());
         }
+    }
+
+    /// Whether the cluster is of format 1 or 2, which had no gateway.
+    pub fn predates_gateway(&self) -> bool {
+        self.lacks_service_links && !self.has_gateway_class
     }
 
     /// Whether an object of any kind may lose an owner.
@@ -139,7 +149,7 @@ pub(crate) fn migrate(object: &Object, facts: &Facts) -> Option<Change> {
         Kind::Service => network::service(&mut draft, facts),
         Kind::EndpointSlice => network::endpoint_slice(&mut draft),
         Kind::ServiceCIDR => network::service_range(&mut draft),
-        Kind::Ingress => network::mark_ingress(&mut draft),
+        Kind::Ingress => network::ingress(&mut draft, facts),
         Kind::PersistentVolume => storage::volume(&mut draft),
         Kind::PersistentVolumeClaim => storage::data_record(&mut draft),
         Kind::StorageClass => storage::class(&mut draft),

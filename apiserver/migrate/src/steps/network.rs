@@ -18,6 +18,7 @@ use super::{Change, Draft, ENFORCED, Facts, json};
 const TRAFFIC_MARKER: &str = "minipod.dev/enforced-traffic";
 const SHARING_ANNOTATIONS: [&str; 3] =
     ["minipod.dev/shared-address", "metallb.io/allow-shared-ip", "metallb.universe.tf/allow-shared-ip"];
+const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 const SLICE_MANAGER: &str = "endpointslice.kubernetes.io/managed-by";
 const OWN_SLICE_MANAGERS: [&str; 2] = ["endpointslice-controller.k8s.io", "endpointslicemirroring-controller.k8s.io"];
 const DEFAULT_AFFINITY_S: u32 = 10_800;
@@ -155,8 +156,25 @@ fn change_of_ingress(original: &Object, migrated: MigratedIngress) -> Option<Cha
     draft.into_change()
 }
 
+/// An Ingress that no gateway has served loses the gateway's class. Such a cluster gets no default class either.
+pub(super) fn ingress(draft: &mut Draft, facts: &Facts) {
+    const SERVED: &str = "the gateway serves it on ports 80 and 443";
+
+    if facts.predates_gateway() {
+        if draft.content()["spec"]["ingressClassName"] == minipod_routing::CLASS {
+            draft.set_aside_field("/spec/ingressClassName", SERVED);
+        }
+        if draft.original.meta().annotations.get(CLASS_ANNOTATION).is_some_and(|class| class == minipod_routing::CLASS)
+        {
+            draft.set_aside_annotations(&[CLASS_ANNOTATION], SERVED);
+        }
+    }
+
+    mark_ingress(draft);
+}
+
 /// Makes the previous release serve an Ingress as this one does.
-pub(super) fn mark_ingress(draft: &mut Draft) {
+fn mark_ingress(draft: &mut Draft) {
     if !draft.has_annotation(ENFORCED) && needs_marker(draft.original.meta(), &Ingress::of(draft.original).spec) {
         draft.annotate(ENFORCED, "true");
     }

@@ -200,6 +200,24 @@ fn all_owners_of_format_1_are_set_aside() {
     assert_eq!(change.object, Some(object(Kind::Pod, "a", "", "")));
 }
 
+#[test]
+fn only_an_ingress_from_before_the_gateway_loses_the_gateways_class() {
+    let by_field = object(Kind::Ingress, "a", "", "spec: {ingressClassName: minipod}");
+    let by_annotation = object(Kind::Ingress, "a", &annotations("kubernetes.io/ingress.class: minipod"), "spec: {}");
+    let foreign = object(Kind::Ingress, "a", "", "spec: {ingressClassName: traefik}");
+
+    let mut facts = Facts { lacks_service_links: true, ..Facts::default() };
+    for ingress in [&by_field, &by_annotation] {
+        let migrated = change_of(ingress, &facts).object.expect("kept");
+        assert!(!migrated.to_json().to_string().contains("\"minipod\""), "{migrated:?}");
+        assert!(steps::migrate(ingress, &Facts::default()).is_none());
+    }
+    assert!(steps::migrate(&foreign, &facts).is_none());
+
+    facts.learn(&object(Kind::IngressClass, "minipod", "", ""));
+    assert!(steps::migrate(&by_field, &facts).is_none());
+}
+
 /// The result of a step that changes only how something is stored.
 fn converted(object: &Object, facts: &Facts) -> Object {
     let change = change_of(object, facts);

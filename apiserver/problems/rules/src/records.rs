@@ -80,8 +80,8 @@ fn problem(object: ProblemObject, record: &RecordType, count: usize) -> Problem 
         (
             consequence(record.kind),
             format!(
-                "an administrator can put back a valid value, such as the one in a snapshot of the datastore: \
-                 {annotate} --overwrite minipod.dev/repair={key} {key}=JSON"
+                "an administrator can put back a valid value with {annotate} --overwrite minipod.dev/repair={key} \
+                 {key}=JSON, or remove the record with {key}- in place of the last word"
             ),
         )
     };
@@ -99,7 +99,8 @@ fn consequence(kind: Kind) -> &'static str {
         }
         Kind::BackupDestination => "the daily check and prune has stopped; the backups stay",
         Kind::BackupPlan | Kind::ClusterBackupPlan => "the plan's backups may have stopped",
-        Kind::Deployment | Kind::ReplicaSet | Kind::Sidecar | Kind::ClusterSidecar => {
+        Kind::ReplicaSet => "it creates no pods, and its Deployment's rollouts have stopped; running pods stay",
+        Kind::Deployment | Kind::Sidecar | Kind::ClusterSidecar => {
             "the rollouts and image updates that depend on it have stopped; running pods stay"
         }
         _ => "the operations that depend on it have stopped",

@@ -445,6 +445,18 @@ fn an_unreadable_record_holds_a_rollout_until_it_is_repaired() {
 }
 
 #[test]
+fn a_deployment_with_unreadable_pins_reports_that_its_pod_is_gone() {
+    let mut app = App::running(GUARD, PULLED);
+    let damage = json!({"metadata": {"annotations": {PINS: "{"}}}).to_string();
+    app.cluster.patch(&format!("ReplicaSet {}", app.verdict().set), &damage);
+    app.drain_to("two").settle();
+
+    let status = Deployment::of(&app.get(Kind::Deployment, "a")).status;
+    let available = status.conditions.iter().find(|condition| condition.r#type == "Available").expect("a condition");
+    assert_eq!((status.ready_replicas, status.available_replicas, available.status.as_str()), (0, 0, "False"));
+}
+
+#[test]
 fn restored_content_outlasts_a_new_label_on_the_original() {
     let mut app = App::running(GUARD, LATEST);
     app.cluster.delete("Deployment a");
