@@ -1,12 +1,13 @@
 //! Tests the first `up` of a project that has neither markers nor records.
 
+use minictl_core::commands::apply::LAST_APPLIED;
 use minipod_proto::container_exits;
 
 use super::*;
 
 const FILE: &str = "name: shop\nservices: {db: {image: db, scale: 0, ports: ['81:80'], volumes: ['./rows:/rows']}}";
 
-/// Applies the objects of `compose config`, without the pods' only annotation: their restart policies.
+/// Stores the objects of `compose config`, without the pods' only annotation: their restart policies.
 async fn started_earlier() -> (Fake, TempDir) {
     let fake = fake().await;
     let dir = project(FILE);
@@ -18,8 +19,8 @@ async fn started_earlier() -> (Fake, TempDir) {
             metadata.remove("annotations");
         }
 
-        let path = file(dir.path(), "object.json", &json.to_string());
-        assert_eq!(minictl(&fake, &["apply", "-f", &path]).await.code, Some(0), "{kind}");
+        json["metadata"]["annotations"][LAST_APPLIED] = json.to_string().into();
+        fake.put(Object::from_json(kind, json).expect("an object"));
     }
 
     (fake, dir)
