@@ -192,7 +192,7 @@ impl<Store: Datastore> Attempt<'_, Store> {
                 Some(list) => IgnoredOwners::Of(list.value.as_chunks().0.iter().copied().collect()),
                 None => IgnoredOwners::OfAll,
             },
-            lacks_service_links: self.item(SERVICE_LINKS).is_none(),
+            predates_format_3: self.item(SERVICE_LINKS).is_none(),
             ..Facts::default()
         };
 
@@ -331,6 +331,11 @@ fn revision_of(item: Option<&Item>) -> i64 {
     item.map_or(0, |item| item.revision)
 }
 
+/// The only custom resources that have a step are those of the Gateway API.
 fn prefixes_of(kinds: &[Kind]) -> Vec<String> {
-    kinds.iter().map(|kind| keys::kind_prefix(*kind)).collect()
+    let prefix = |kind: &Kind| match kind {
+        Kind::Custom => format!("{}{}/", keys::kind_prefix(Kind::Custom), minipod_routing::gateway_api::GROUP),
+        kind => keys::kind_prefix(*kind),
+    };
+    kinds.iter().map(prefix).collect()
 }

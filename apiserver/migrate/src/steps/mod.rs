@@ -8,7 +8,7 @@
 //! | module | steps for |
 //! |---|---|
 //! | `access` | credentials, permissions, admission and quotas |
-//! | `network` | Services, their slices and ranges, and Ingresses |
+//! | `network` | Services, their slices and ranges, Ingresses, and the gateway's configuration |
 //! | `storage` | volumes, their classes and records |
 //! | `workloads` | autoscalers, sleep, rollouts, nodes and owners |
 
@@ -39,10 +39,13 @@ const ENFORCED: &str = "minipod.dev/enforced";
 pub(crate) const KINDS: &[Kind] = &[
     Kind::CertificateSigningRequest,
     Kind::ClusterRole,
+    Kind::ConfigMap,
+    Kind::Custom,
     Kind::Deployment,
     Kind::EndpointSlice,
     Kind::HorizontalPodAutoscaler,
     Kind::Ingress,
+    Kind::IngressClass,
     Kind::Namespace,
     Kind::Node,
     Kind::PersistentVolume,
@@ -63,10 +66,8 @@ pub(crate) const KINDS: &[Kind] = &[
 #[derive(Default)]
 pub(crate) struct Facts {
     pub ignored_owners: IgnoredOwners,
-    /// Whether no pod has had environment variables for Services yet.
-    pub lacks_service_links: bool,
-    /// Whether the gateway's IngressClass is stored.
-    pub has_gateway_class: bool,
+    /// Whether the cluster is of format 1 or 2, which had no gateway and no environment variables for Services.
+    pub predates_format_3: bool,
     /// The uids of the objects that are set aside as a whole.
     pub removed_uids: HashSet<String>,
     pub node_addresses: HashSet<String>,
@@ -83,9 +84,11 @@ pub(crate) enum IgnoredOwners {
 }
 
 impl Facts {
-    /// The kinds that [`Facts::learn`] needs: Nodes, IngressClasses, and all that can be set aside as a whole.
+    /// The kinds that [`Facts::learn`] needs: Nodes, and all that can be set aside as a whole.
     pub const KINDS: &[Kind] = &[
         Kind::CertificateSigningRequest,
+        Kind::ConfigMap,
+        Kind::Custom,
         Kind::HorizontalPodAutoscaler,
         Kind::IngressClass,
         Kind::Node,
@@ -100,16 +103,13 @@ impl Facts {
     pub fn learn(&mut self, object: &Object) {
         if let Some(node) = object.as_node() {
             self.node_addresses.extend(node.status().addresses.iter().map(|address| address.address.clone()));
-        } else if object.kind_of() == Some(Kind::IngressClass) {
-            self.has_gateway_class |= object.meta().name == minipod_routing::CLASS;
-        } else if migrate(object, &Facts::default()).is_some_and(|change| change.object.is_none()) {
+            return;
+        }
+
+        let without_owners = Facts { predates_format_3: self.predates_format_3, ..Facts::default() };
+        if migrate(object, &without_owners).is_some_and(|change| change.object.is_none()) {
             self.removed_uids.insert(object.meta().uid.clone());
         }
-    }
-
-    /// Whether the cluster is of format 1 or 2, which had no gateway.
-    pub fn predates_gateway(&self) -> bool {
-        self.lacks_service_links && !self.has_gateway_class
     }
 
     /// Whether an object of any kind may lose an owner.
@@ -150,6 +150,9 @@ pub(crate) fn migrate(object: &Object, facts: &Facts) -> Option<Change> {
         Kind::EndpointSlice => network::endpoint_slice(&mut draft),
         Kind::ServiceCIDR => network::service_range(&mut draft),
         Kind::Ingress => network::ingress(&mut draft, facts),
+        Kind::IngressClass | Kind::ConfigMap | Kind::Custom if facts.predates_format_3 => {
+            network::gateway_configuration(&mut draft)
+        }
         Kind::PersistentVolume => storage::volume(&mut draft),
         Kind::PersistentVolumeClaim => storage::data_record(&mut draft),
         Kind::StorageClass => storage::class(&mut draft),

@@ -10,8 +10,10 @@ use minipod_apiserver_gateway_rules::{migrate::MigratedIngress, previous_release
 use minipod_kube_schema::{elements, text};
 use minipod_proto::{
     Kind,
+    network_names::ALSO_AT_LOOPBACK,
     v1::{Document, Object},
 };
+use minipod_routing::{CLASS, CONTROLLER, NAMESPACE, SETTINGS, gateway_api, pool};
 
 use super::{Change, Draft, ENFORCED, Facts, json};
 
@@ -28,6 +30,10 @@ pub(super) fn service(draft: &mut Draft, facts: &Facts) {
     let sharing_key = SHARING_ANNOTATIONS.iter().find_map(|key| annotations.get(*key));
     if sharing_key.is_some_and(|key| !key.is_empty()) && !draft.has_annotation(ENFORCED) {
         draft.set_aside_annotations(&SHARING_ANNOTATIONS, "its ports may open at the address of another Service");
+    }
+
+    if facts.predates_format_3 {
+        draft.set_aside_annotations(&[ALSO_AT_LOOPBACK], "its ports open at the nodes' loopback addresses");
     }
 
     if !draft.has_annotation(TRAFFIC_MARKER) {
@@ -132,9 +138,9 @@ pub(crate) fn migrate_ingresses(objects: &[Object]) -> Vec<(String, Change)> {
 /// The gateway's class, as the default one.
 pub(crate) fn default_ingress_class() -> Object {
     let mut class = Document::empty(Kind::IngressClass);
-    minipod_routing::CLASS.clone_into(&mut class.meta_mut().name);
+    CLASS.clone_into(&mut class.meta_mut().name);
     class.meta_mut().annotations.insert(minipod_routing::class::IS_DEFAULT.to_owned(), "true".to_owned());
-    class.set_content(serde_json::json!({"spec": {"controller": minipod_routing::CONTROLLER}}));
+    class.set_content(serde_json::json!({"spec": {"controller": CONTROLLER}}));
     class.into()
 }
 
@@ -160,17 +166,40 @@ fn change_of_ingress(original: &Object, migrated: MigratedIngress) -> Option<Cha
 pub(super) fn ingress(draft: &mut Draft, facts: &Facts) {
     const SERVED: &str = "the gateway serves it on ports 80 and 443";
 
-    if facts.predates_gateway() {
-        if draft.content()["spec"]["ingressClassName"] == minipod_routing::CLASS {
+    if facts.predates_format_3 {
+        if draft.content()["spec"]["ingressClassName"] == CLASS {
             draft.set_aside_field("/spec/ingressClassName", SERVED);
         }
-        if draft.original.meta().annotations.get(CLASS_ANNOTATION).is_some_and(|class| class == minipod_routing::CLASS)
-        {
+        if draft.original.meta().annotations.get(CLASS_ANNOTATION).is_some_and(|class| class == CLASS) {
             draft.set_aside_annotations(&[CLASS_ANNOTATION], SERVED);
         }
     }
 
     mark_ingress(draft);
+}
+
+/// Sets aside what would open ports in a cluster that has had neither the gateway nor an address pool.
+pub(super) fn gateway_configuration(draft: &mut Draft) {
+    let json = draft.original.to_json();
+    let meta = draft.original.meta();
+    let group = text(&json["apiVersion"]).split_once('/').map_or("", |(group, _)| group);
+    let spec = &json["spec"];
+
+    let consequence = match (group, text(&json["kind"])) {
+        ("networking.k8s.io", "IngressClass") if spec["controller"] == CONTROLLER => {
+            "the gateway serves the Ingresses of this class"
+        }
+        (gateway_api::GROUP, "GatewayClass") if spec["controllerName"] == CONTROLLER => {
+            "the gateway serves the Gateways of this class"
+        }
+        (gateway_api::GROUP, "Gateway") if spec["gatewayClassName"] == CLASS => "the gateway serves its routes",
+        ("", "ConfigMap") if meta.namespace == NAMESPACE && meta.name == SETTINGS => "the gateway follows its settings",
+        ("", "ConfigMap") if meta.namespace == NAMESPACE && meta.name == pool::CONFIG_MAP => {
+            "LoadBalancers and the gateway get its addresses"
+        }
+        _ => return,
+    };
+    draft.set_aside_object(consequence);
 }
 
 /// Makes the previous release serve an Ingress as this one does.

@@ -97,7 +97,7 @@ pub(super) fn pinned_images(draft: &mut Draft) {
 
 pub(super) fn namespace(draft: &mut Draft, facts: &Facts) {
     // A variable such as `REDIS_PORT` breaks an app that expects a number under that name.
-    if facts.lacks_service_links && !draft.has_annotation(SERVICE_LINKS) {
+    if facts.predates_format_3 && !draft.has_annotation(SERVICE_LINKS) {
         draft.annotate(SERVICE_LINKS, "off");
     }
 

@@ -3,8 +3,8 @@
 use minipod_proto::{
     Kind,
     annotation_record::AnnotationRecord,
-    claims,
-    v1::Object,
+    claims, manifest,
+    v1::{Document, Object},
     volume_data::{self, DataRecord, KEEP_SECONDS, StandbyProblem},
 };
 
@@ -206,16 +206,54 @@ fn only_an_ingress_from_before_the_gateway_loses_the_gateways_class() {
     let by_annotation = object(Kind::Ingress, "a", &annotations("kubernetes.io/ingress.class: minipod"), "spec: {}");
     let foreign = object(Kind::Ingress, "a", "", "spec: {ingressClassName: traefik}");
 
-    let mut facts = Facts { lacks_service_links: true, ..Facts::default() };
+    let facts = Facts { predates_format_3: true, ..Facts::default() };
     for ingress in [&by_field, &by_annotation] {
         let migrated = change_of(ingress, &facts).object.expect("kept");
         assert!(!migrated.to_json().to_string().contains("\"minipod\""), "{migrated:?}");
         assert!(steps::migrate(ingress, &Facts::default()).is_none());
     }
     assert!(steps::migrate(&foreign, &facts).is_none());
+}
 
-    facts.learn(&object(Kind::IngressClass, "minipod", "", ""));
-    assert!(steps::migrate(&by_field, &facts).is_none());
+#[test]
+fn no_class_or_setting_from_before_the_gateway_opens_a_port() {
+    let custom = |kind: &str, spec: &str| {
+        let yaml = format!(
+            "{{apiVersion: gateway.networking.k8s.io/v1, kind: {kind}, metadata: {{name: a}}, spec: {{{spec}}}}}"
+        );
+        Object::from(Document::from_json(manifest::parse_value(&yaml).expect(&yaml)).expect(&yaml))
+    };
+    let settings = |name: &str| {
+        let mut map = object(Kind::ConfigMap, name, "", "");
+        "kube-system".clone_into(&mut map.meta_mut().expect("metadata").namespace);
+        map
+    };
+    let facts = Facts { predates_format_3: true, ..Facts::default() };
+
+    for opening in [
+        object(Kind::IngressClass, "custom", "", "spec: {controller: minipod.dev/gateway}"),
+        object(Kind::IngressClass, "minipod", "", "spec: {controller: minipod.dev/gateway}"),
+        custom("GatewayClass", "controllerName: minipod.dev/gateway"),
+        custom("Gateway", "gatewayClassName: minipod"),
+        settings("minipod-gateway"),
+        settings("minipod-addresses"),
+    ] {
+        assert_eq!(change_of(&opening, &facts).object, None, "{opening:?}");
+        assert!(steps::migrate(&opening, &Facts::default()).is_none(), "{opening:?}");
+    }
+
+    for foreign in [
+        object(Kind::IngressClass, "traefik", "", "spec: {controller: traefik.io/ingress-controller}"),
+        custom("GatewayClass", "controllerName: traefik.io/gateway-controller"),
+        custom("Gateway", "gatewayClassName: traefik"),
+        object(Kind::ConfigMap, "minipod-gateway", "", ""),
+        settings("coredns"),
+    ] {
+        assert!(steps::migrate(&foreign, &facts).is_none(), "{foreign:?}");
+    }
+
+    let service = object(Kind::Service, "a", &annotations("minipod.dev/also-at-loopback: 'true'"), "");
+    assert_eq!(change_of(&service, &facts).object, Some(object(Kind::Service, "a", "", "")));
 }
 
 /// The result of a step that changes only how something is stored.

@@ -48,6 +48,7 @@ fn objects_without_effect_are_set_aside_and_can_be_applied_again() {
         "Deployment web",
         "HorizontalPodAutoscaler web",
         "Ingress front",
+        "Ingress front",
         "Namespace inactive",
         "PersistentVolume imported",
         "ResourceQuota no-affinity",
