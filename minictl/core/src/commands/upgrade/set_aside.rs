@@ -2,8 +2,8 @@
 //! docs/design/migrations.md.
 
 use clap::{Args, ValueEnum};
-use minipod_proto::manifest;
 use minipod_proto::v1::{Object, SetAsideEntry};
+use minipod_proto::{Kind, manifest};
 use serde::Serialize;
 
 use crate::connection::Connection;
@@ -65,6 +65,7 @@ pub(super) async fn run(connection: &Connection, options: &SetAsideArgs) -> Resu
 fn is_named(entry: &SetAsideEntry, argument: &str, namespace: &str) -> bool {
     let Some((kind, name)) = argument.split_once('/') else { return false };
     let is_in_namespace = entry.namespace.is_empty() || entry.namespace == namespace;
+    let kind = Kind::from_name(kind).map_or(kind, |known| known.name());
 
     kind.eq_ignore_ascii_case(&entry.kind) && name == entry.name && is_in_namespace
 }
@@ -108,6 +109,7 @@ mod tests {
         for (namespace, argument, expected) in [
             ("shop", "role/admin", true),
             ("shop", "Role/admin", true),
+            ("shop", "roles/admin", true),
             ("", "role/admin", true),
             ("bank", "role/admin", false),
             ("shop", "clusterrole/admin", false),
