@@ -46,7 +46,9 @@ impl Alerts<'_> {
         self.user.minictl("delete job report");
         let news = self.runtime.block_on(self.webhook.until_transition("JobFailed", RESOLVED));
 
-        let received: Vec<_> = news.iter().map(|alert| (alert.kind.as_str(), alert.is_end)).collect();
+        // That notice is about the next level. It fires after a delay, so it may still be to come.
+        let faults = news.iter().filter(|alert| alert.kind != "AccessWillChange");
+        let received: Vec<_> = faults.map(|alert| (alert.kind.as_str(), alert.is_end)).collect();
         assert_eq!(received, [("JobFailed", FIRING), ("ReleaseFailed", FIRING), ("JobFailed", RESOLVED)], "{news:#?}");
     }
 }

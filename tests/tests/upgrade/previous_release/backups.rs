@@ -43,6 +43,7 @@ impl Backups<'_> {
             if kept.count() == 1 { Ok(()) } else { Err(format!("{spares:?}")) }
         });
         user.apply("data", &planted::secret("login"));
+        user.run(&["-n", "data", "backup", "create", "seldom", "--schedule", SELDOM]);
         user.run(&["backup", "create", "seldom", "--cluster", "--schedule", SELDOM]);
 
         let mut backups = Backups { user, directory, expendable, saved: Vec::new() };
