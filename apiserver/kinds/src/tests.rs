@@ -282,29 +282,44 @@ fn only_an_administrator_who_names_a_record_repairs_it() {
 }
 
 #[test]
-fn no_repair_makes_a_pvc_forget_its_directory() {
+fn no_repair_makes_a_pvc_forget_where_its_data_is() {
+    use minipod_proto::{claims, host_paths, volume_data::AWAIT_RESTORE};
+
     const KEY: &str = "minipod.dev/data";
+    const MOVED: (&str, &str) = (claims::DIRECTORY, "/claims/shop_data_2.u");
+    const NEW: (&str, &str) = (claims::DIRECTORY, "/claims/shop_data_u");
+    const PATHS: (&str, &str) = (host_paths::ANNOTATION, r#"{"root":"/srv","entries":["a"]}"#);
+    const WAITS: (&str, &str) = (AWAIT_RESTORE, "true");
     let admin = User { groups: vec![minipod_identity::user::MASTERS.to_owned()], ..User::default() };
     let context = WriteContext { client: Some(&admin), ..WriteContext::default() };
-    let claim = |record: &str, repair: &str| {
-        let directory = (minipod_proto::claims::DIRECTORY, "/claims/shop_data_2.u");
-        let mut claim =
-            with_entries(Kind::PersistentVolumeClaim, &[directory, (KEY, record), ("minipod.dev/repair", repair)]);
-        claim.meta_mut().expect("metadata").uid = "u".to_owned();
-        claim
-    };
 
-    let current = r#"{"uid":"u","epoch":2}"#;
-    for (stored, sent, is_accepted) in [
-        ("{", current, true),
-        ("", current, true),
-        ("{", r#"{"uid":"u","epoch":1}"#, false),
-        ("{", "{}", false),
-        ("{", "", false),
+    // The last column has a part of the refusal.
+    for (class, fact, sent, refusal) in [
+        (claims::CLASS, NEW, "", None),
+        (claims::CLASS, MOVED, r#"{"uid":"u","epoch":2}"#, None),
+        (claims::CLASS, MOVED, r#"{"uid":"u","epoch":1}"#, Some(r#""epoch":2"#)),
+        (claims::CLASS, MOVED, "{}", Some(r#""epoch":2"#)),
+        (claims::CLASS, MOVED, "", Some(r#""epoch":2"#)),
+        (claims::CLASS, PATHS, r#"{"uid":"u","hostPaths":{"root":"/srv","entries":["a"]}}"#, None),
+        (claims::CLASS, PATHS, "", Some(r#""hostPaths":{"root":"/srv""#)),
+        (claims::CLASS, WAITS, r#"{"uid":"u","awaitsRestore":true}"#, None),
+        (claims::CLASS, WAITS, "", Some(r#""awaitsRestore":true"#)),
+        ("standby", NEW, r#"{"uid":"u","policy":{"standby":{}}}"#, None),
+        ("standby", NEW, "", Some("`policy`")),
     ] {
-        match prepare_update(&claim(stored, ""), &mut claim(sent, KEY), Subresource::None, &context) {
-            Ok(()) => assert!(is_accepted, "{sent}"),
-            Err(error) => assert!(!is_accepted && error.to_string().contains(r#""epoch":2"#), "{sent}: {error}"),
+        let claim = |record: &str, repair: &str| {
+            let entries = [fact, (KEY, record), ("minipod.dev/repair", repair)];
+            let mut claim = with_entries(Kind::PersistentVolumeClaim, &entries).as_claim().expect("a PVC").clone();
+            claim.metadata.get_or_insert_default().uid = "u".to_owned();
+            class.clone_into(&mut claim.spec.get_or_insert_default().storage_class_name);
+            Object::from(claim)
+        };
+
+        let outcome = prepare_update(&claim("{", ""), &mut claim(sent, KEY), Subresource::None, &context);
+        match (outcome, refusal) {
+            (Ok(()), None) => {}
+            (Err(error), Some(part)) => assert!(error.to_string().contains(part), "{fact:?} {sent}: {error}"),
+            (outcome, _) => panic!("{fact:?} {sent}: {outcome:?}"),
         }
     }
 }

@@ -8,10 +8,11 @@ use minipod_kube_schema::RuleError;
 use minipod_proto::{
     Kind, Resource,
     annotation_record::AnnotationRecord,
-    claims::Directory,
+    claims::{CLASS, Directory},
+    host_paths::{self, HostPaths},
     problem::Problem,
     v1::{Object, ObjectMeta, PersistentVolumeClaim},
-    volume_data::{DataRecord, split_copy_id},
+    volume_data::{AWAIT_RESTORE, DataRecord, split_copy_id},
 };
 
 use crate::{Subresource, WriteContext, properties_of};
@@ -75,7 +76,7 @@ impl Repair {
     /// Overrides the rules that have restored the stored record.
     ///
     /// # Errors
-    /// When a PVC would forget which directory has its data.
+    /// When a PVC would forget where its data is.
     pub fn apply(self, object: &mut Object) -> Result<(), RuleError> {
         let Some(meta) = object.meta_mut() else { return Ok(()) };
         match &self.value {
@@ -84,22 +85,41 @@ impl Repair {
         };
 
         match object.as_claim() {
-            Some(claim) if self.key == DataRecord::KEY => check_epoch(claim, &self.value.unwrap_or_default()),
+            Some(claim) if self.key == DataRecord::KEY => check_data_record(claim, &self.value.unwrap_or_default()),
             _ => Ok(()),
         }
     }
 }
 
-/// Refuses a missing or outdated record, with which the PVC's intact data would count as lost.
-fn check_epoch(claim: &PersistentVolumeClaim, sent: &str) -> Result<(), RuleError> {
-    let (Directory::At(path), Ok(record)) = (claim.directory(), claim.data()) else { return Ok(()) };
-    let (_, epoch) = split_copy_id(path.rsplit('_').next().unwrap_or_default());
-    if record.epoch >= epoch {
+/// Refuses a record that contradicts the rest of the PVC. With it, pods or backups would use an empty directory.
+fn check_data_record(claim: &PersistentVolumeClaim, sent: &str) -> Result<(), RuleError> {
+    let Ok(record) = claim.data() else { return Ok(()) };
+    let annotations = &claim.meta().annotations;
+    let mut needed = record.clone();
+
+    if let Directory::At(path) = claim.directory() {
+        let (_, epoch) = split_copy_id(path.rsplit('_').next().unwrap_or_default());
+        if record.epoch < epoch {
+            needed.epoch = epoch;
+            needed.last_epoch = epoch.max(record.last_epoch);
+        }
+    }
+    if record.host_paths.is_none() {
+        needed.host_paths = annotations.get(host_paths::ANNOTATION).and_then(|json| HostPaths::parse(json).ok());
+    }
+    let has_no_directory = matches!(claim.directory(), Directory::Unknown | Directory::NotMade);
+    needed.awaits_restore |= has_no_directory && annotations.contains_key(AWAIT_RESTORE);
+
+    // Only the policy says whether a PVC of another class is a disk image with a standby copy.
+    let has_other_class = !matches!(claim.class(), "" | CLASS);
+    let lacks_policy = record.policy.is_none() && has_other_class && claim.directory() != Directory::Unknown;
+    if needed == record && !lacks_policy {
         return Ok(());
     }
 
-    let least = DataRecord { uid: claim.uid().to_owned(), epoch, last_epoch: epoch, ..DataRecord::default() };
-    let wanted = format!("a record of the directory {path}, such as {}", least.to_annotation());
+    claim.uid().clone_into(&mut needed.uid);
+    let policy = if lacks_policy { ", with the `policy` of another PVC of its class added" } else { "" };
+    let wanted = format!("write a record that keeps the PVC's data: {}{policy}", needed.to_annotation());
     Err(Problem::found(format!("metadata.annotations[{}]", DataRecord::KEY), sent, wanted).into())
 }
 

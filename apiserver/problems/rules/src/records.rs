@@ -81,7 +81,8 @@ fn problem(object: ProblemObject, record: &RecordType, count: usize) -> Problem 
             consequence(record.kind),
             format!(
                 "an administrator can put back a valid value with {annotate} --overwrite minipod.dev/repair={key} \
-                 {key}=JSON, or remove the record with {key}- in place of the last word"
+                 {key}=JSON, or remove the record with {key}- in place of the last word. If that would lose data, \
+                 the refusal shows a valid value"
             ),
         )
     };
