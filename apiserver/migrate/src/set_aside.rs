@@ -3,7 +3,7 @@
 //! The entry for a field has nothing else of its object. So it holds no data of a Secret, and applying it reverts no
 //! later change. An entry goes away once it has been applied, with the object whose fields it has, or by [`discard`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use minipod_apiserver_storage::{
     Guard, Item, KeyWrite, PREFIX, Storage, StoreError, StoreTransaction,
@@ -99,9 +99,10 @@ pub(crate) async fn list_in(store: &impl Datastore) -> Result<Vec<SetAsideEntry>
     store.scan(SET_ASIDE, |item| items.push(item)).await?;
 
     let mut listed = Vec::new();
+    let mut fields_by_key: HashMap<String, BTreeMap<String, Json>> = HashMap::new();
     for item in items {
         let id = String::from_utf8_lossy(&item.key[SET_ASIDE.len()..]).into_owned();
-        let entry: Entry = match serde_json::from_slice(&item.value) {
+        let mut entry: Entry = match serde_json::from_slice(&item.value) {
             Ok(entry) => entry,
             Err(error) => {
                 let reasons = vec![format!("the entry is unreadable: {error}")];
@@ -117,6 +118,11 @@ pub(crate) async fn list_in(store: &impl Datastore) -> Result<Vec<SetAsideEntry>
             delete(store, item).await;
             continue;
         }
+
+        // Applying an object's second entry must not undo its first.
+        let fields = fields_by_key.entry(entry.key.clone()).or_default();
+        fields.append(&mut entry.fields);
+        entry.fields.clone_from(fields);
 
         let object = entry.manifest(live.as_ref()).and_then(|manifest| entry.object_of(manifest));
         let Entry { kind, namespace, name, reasons, .. } = entry;

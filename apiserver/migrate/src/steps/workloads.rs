@@ -163,12 +163,15 @@ pub(super) fn owners(draft: &mut Draft, facts: &Facts) {
         IgnoredOwners::Of(digests) => digests.contains(&uid_digest(&meta.uid)),
         IgnoredOwners::OfAll => true,
     };
-    let mut owners = meta.owner_references.clone();
-    owners.retain(|owner| !are_ignored && !facts.removed_uids.contains(&owner.uid));
+    let (removed, owners): (Vec<_>, Vec<_>) =
+        meta.owner_references.iter().cloned().partition(|owner| are_ignored || facts.removed_uids.contains(&owner.uid));
+    if removed.is_empty() {
+        return;
+    }
 
-    if owners.len() < meta.owner_references.len() {
-        draft.remember("/metadata/ownerReferences");
-        draft.edit_meta(|meta| meta.owner_references = owners);
-        draft.explain_set_aside("metadata.ownerReferences", "the object is deleted if no owner has such a uid");
+    // They are only named, because applying a reference to a missing owner would delete the object.
+    draft.edit_meta(|meta| meta.owner_references = owners);
+    for owner in removed {
+        draft.explain(format!("it no longer has the owner {} {} (uid {})", owner.kind, owner.name, owner.uid));
     }
 }

@@ -23,6 +23,8 @@ use crate::{
 /// The levels of a release that is far ahead.
 const LATER: Levels = Levels { lowest: 4, highest: 5 };
 const ENTRIES_PER_COPY: usize = 8;
+/// The IngressClass is set aside too.
+const ENTRIES_OF_ONE_COPY: usize = ENTRIES_PER_COPY + 1;
 
 /// A datastore of format 2, with this many copies of some objects that had no effect.
 fn old_data(copies: usize) -> Data {
@@ -66,7 +68,7 @@ fn migrated(data: Data) -> (Data, usize) {
 #[test]
 fn a_killed_migration_loses_nothing_and_continues() {
     let (expected, operations) = migrated(old_data(2));
-    assert_eq!(expected.set_aside().len(), 2 * ENTRIES_PER_COPY);
+    assert_eq!(expected.set_aside().len(), ENTRIES_OF_ONE_COPY + ENTRIES_PER_COPY);
 
     for last in 0..operations {
         let data = old_data(2);
@@ -181,10 +183,15 @@ fn what_is_set_aside_is_listed_until_it_is_applied() {
     let original = old_data(1);
     let (data, _) = migrated(original.clone());
     let entries = data.set_aside();
-    assert_eq!(entries.len(), ENTRIES_PER_COPY);
+    assert_eq!(entries.len(), ENTRIES_OF_ONE_COPY);
 
     let stored = data.values();
     assert!(!stored.iter().any(|(key, value)| key.starts_with(keys::SET_ASIDE) && value.contains("c2VjcmV0")));
+
+    // Applying a former owner could only delete the object.
+    let (reports, entries): (Vec<_>, Vec<_>) = entries.into_iter().partition(|entry| entry.object.is_none());
+    assert_eq!(Vec::from_iter(reports.iter().map(|entry| entry.kind.as_str())), ["ConfigMap", "Pod"]);
+    assert!(reports[1].reasons[0].contains("of-another-cluster"), "{reports:?}");
 
     for (done, entry) in entries.into_iter().enumerate() {
         let mut manifest = entry.object.expect("a manifest");
@@ -196,7 +203,7 @@ fn what_is_set_aside_is_listed_until_it_is_applied() {
         assert!(crate::steps::json::includes(&manifest.to_json(), &before.to_json()), "{manifest:?}");
 
         data.store(&manifest);
-        assert_eq!(data.set_aside().len(), ENTRIES_PER_COPY - done - 1, "{}", entry.id);
+        assert_eq!(data.set_aside().len(), ENTRIES_OF_ONE_COPY - done - 1, "{}", entry.id);
     }
 }
 
@@ -207,7 +214,7 @@ fn fields_go_with_their_object_but_an_object_outlives_a_namesake() {
     data.store(&object(Kind::PersistentVolume, "n0", "", "spec: {hostPath: {path: /other}}"));
 
     let kinds: Vec<String> = data.set_aside().into_iter().map(|entry| entry.kind).collect();
-    assert_eq!(kinds.len(), ENTRIES_PER_COPY - 1);
+    assert_eq!(kinds.len(), ENTRIES_OF_ONE_COPY - 1);
     assert!(!kinds.contains(&"Secret".to_owned()), "{kinds:?}");
 }
 

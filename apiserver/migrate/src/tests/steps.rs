@@ -221,7 +221,8 @@ fn no_class_or_setting_from_before_the_gateway_opens_a_port() {
         let yaml = format!(
             "{{apiVersion: gateway.networking.k8s.io/v1, kind: {kind}, metadata: {{name: a}}, spec: {{{spec}}}}}"
         );
-        Object::from(Document::from_json(manifest::parse_value(&yaml).expect(&yaml)).expect(&yaml))
+        let document = Document::from_json(manifest::parse_value(&yaml).expect(&yaml)).expect(&yaml);
+        Object::from(Document { collection: "gateway.networking.k8s.io/any/".to_owned(), ..document })
     };
     let settings = |name: &str| {
         let mut map = object(Kind::ConfigMap, name, "", "");

@@ -62,8 +62,8 @@ fn objects_without_effect_are_set_aside_and_can_be_applied_again() {
     ];
     assert_eq!(listed("set-aside.json"), set_aside);
 
-    // Only the subresource `finalize` writes a namespace's finalizers.
-    assert_eq!(listed("set-aside-after-apply.json"), ["Namespace inactive"]);
+    // Only the subresource `finalize` writes a namespace's finalizers. A former owner is only reported.
+    assert_eq!(listed("set-aside-after-apply.json"), ["ConfigMap owned", "Namespace inactive"]);
 }
 
 fn kind_and_name(entry: &Value) -> String {
