@@ -308,7 +308,7 @@ fn no_repair_makes_a_pvc_forget_where_its_data_is() {
         ("standby", NEW, "", Some("`policy`")),
     ] {
         let claim = |record: &str, repair: &str| {
-            let entries = [fact, (KEY, record), ("minipod.dev/repair", repair)];
+            let entries = [fact, (claims::SELECTED_NODE, "a"), (KEY, record), ("minipod.dev/repair", repair)];
             let mut claim = with_entries(Kind::PersistentVolumeClaim, &entries).as_claim().expect("a PVC").clone();
             claim.metadata.get_or_insert_default().uid = "u".to_owned();
             class.clone_into(&mut claim.spec.get_or_insert_default().storage_class_name);

@@ -24,6 +24,8 @@ pub(crate) const COPIED_ANNOTATIONS: &str = "minipod.dev/copied-annotations";
 const REPAIR: &str = "minipod.dev/repair";
 /// Only minipod's own annotations can be repaired.
 const OWN_PREFIX: &str = "minipod.dev/";
+const POLICY_HINT: &str =
+    r#". Add its class's `policy`: "policy":{"standby":{"maxAgeSeconds":60}} with a standby copy, else "policy":{}"#;
 
 /// Restores the server-managed metadata in a client's object. `stored` is empty for a new object. The entries for
 /// PersistentVolumeClaims (PVCs), backup authors (whose permissions a backup runs with) and injected sidecars depend on
@@ -118,7 +120,7 @@ fn check_data_record(claim: &PersistentVolumeClaim, sent: &str) -> Result<(), Ru
     }
 
     claim.uid().clone_into(&mut needed.uid);
-    let policy = if lacks_policy { ", with the `policy` of another PVC of its class added" } else { "" };
+    let policy = if lacks_policy { POLICY_HINT } else { "" };
     let wanted = format!("write a record that keeps the PVC's data: {}{policy}", needed.to_annotation());
     Err(Problem::found(format!("metadata.annotations[{}]", DataRecord::KEY), sent, wanted).into())
 }

@@ -65,7 +65,7 @@ pub(super) async fn run(connection: &Connection, options: &SetAsideArgs) -> Resu
 fn is_named(entry: &SetAsideEntry, argument: &str, namespace: &str) -> bool {
     let Some((kind, name)) = argument.split_once('/') else { return false };
     let is_in_namespace = entry.namespace.is_empty() || entry.namespace == namespace;
-    let kind = Kind::from_name(kind).map_or(kind, |known| known.name());
+    let kind = Kind::parse(kind).map_or(kind, |known| known.name());
 
     kind.eq_ignore_ascii_case(&entry.kind) && name == entry.name && is_in_namespace
 }
