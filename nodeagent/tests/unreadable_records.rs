@@ -76,7 +76,7 @@ fn a_pvc_with_an_unreadable_record_gets_no_pod_and_keeps_all_its_directories() {
         }
         assert!(names.iter().all(|name| claims.join(name).join("file").exists()));
 
-        put_claim(&node, r#"{"epoch":1}"#).await;
+        put_claim(&node, r#"{"uid":"u1","epoch":1}"#).await;
         node.wait_log(uid, "app", "in shop_db_1.u1").await;
     });
 }

@@ -21,7 +21,9 @@ fn used(quota: &Object, new: &Object) -> String {
         Ok(Some(status)) => status["used"].to_string().replace('"', ""),
         Ok(None) => "nothing".to_owned(),
         Err(why) => {
-            why.into_message().rsplit(" - ").next().unwrap_or_default().split(':').take(3).collect::<Vec<_>>().join(":")
+            let message = why.into_message();
+            let explanation = message.rsplit(" - ").next().unwrap_or_default();
+            format!("refused: {}", explanation.split(':').next().unwrap_or_default())
         }
     }
 }
@@ -35,14 +37,14 @@ fn a_quota_error_starts_with_the_kubernetes_message() {
             stated.to_owned(),
             true,
             "exceeded quota: a, requested: cpu=300m,memory=450Mi, used: cpu=0,memory=0, limited: cpu=200m,memory=400Mi \
-             - exceeded quota: a: cpu: 0 of 200m are used, and this needs 300m more; memory: 0 of 400Mi are used, and \
+             - cpu: 0 of 200m are used, and this needs 300m more; memory: 0 of 400Mi are used, and \
              this needs 450Mi more",
         ),
         (
             "requests.cpu: '1', limits.memory: 1Gi",
             format!("{{name: c}}, {stated}"),
             false,
-            "failed quota: a: must specify limits.memory for: b,c; requests.cpu for: c - failed quota: a: container c \
+            "failed quota: a: must specify limits.memory for: b,c; requests.cpu for: c - container c \
              must state resources.limits.memory",
         ),
     ] {
@@ -80,9 +82,9 @@ fn a_sum_that_overflows_hides_no_other() {
     let container = "{name: c, resources: {limits: {cpu: '2', ephemeral-storage: 7Ei}}}";
     let pod = object(Kind::Pod, &format!("{{containers: [{container}, {container}]}}"));
     for (hard, want) in [
-        ("limits.cpu: 100m", "exceeded quota: a: limits.cpu"),
+        ("limits.cpu: 100m", "refused: limits.cpu"),
         ("limits.cpu: '5'", "{limits.cpu:4}"),
-        ("limits.ephemeral-storage: 7Ei", "exceeded quota: a: limits.ephemeral-storage"),
+        ("limits.ephemeral-storage: 7Ei", "refused: limits.ephemeral-storage"),
     ] {
         assert_eq!(used(&object(Kind::ResourceQuota, &format!("{{hard: {{{hard}}}}}")), &pod), want);
     }
@@ -126,9 +128,9 @@ fn affinity_to_other_namespaces_counts() {
     for part in ["podAffinity", "podAntiAffinity"] {
         for (rule, want) in [
             (required("topologyKey: a"), "nothing"),
-            (required("namespaces: [b]"), "exceeded quota: a: pods"),
-            (required("namespaceSelector: {}"), "exceeded quota: a: pods"),
-            (preferred("namespaces: [b]"), "exceeded quota: a: pods"),
+            (required("namespaces: [b]"), "refused: pods"),
+            (required("namespaceSelector: {}"), "refused: pods"),
+            (preferred("namespaces: [b]"), "refused: pods"),
         ] {
             let pod = object(Kind::Pod, &format!("{{affinity: {{{part}: {{{rule}}}}}}}"));
             assert_eq!(used(&quota, &pod), want, "{part} {rule}");
@@ -141,7 +143,7 @@ fn an_update_is_charged_when_it_moves_a_pod_into_the_scope() {
     let old = DecodedObject::from(object(Kind::Pod, "{containers: [{name: c}]}"));
     let new = DecodedObject::from(object(Kind::Pod, "{containers: [{name: c}], activeDeadlineSeconds: 5}"));
     let cluster = Cluster::default();
-    for (hard, want) in [("pods: '0'", "exceeded quota: a: pods"), ("cpu: '1'", "failed quota: a: container c")] {
+    for (hard, want) in [("pods: '0'", "exceeded quota: a, requested: pods=1"), ("cpu: '1'", "failed quota: a: must")] {
         let quota = object(Kind::ResourceQuota, &format!("{{hard: {{{hard}}}, scopes: [Terminating]}}"));
         let charged = |old, new| charge(&quota, (Some(old), new), cluster.context().view);
         assert!(charged(&old, &new).is_err_and(|why| why.into_message().contains(want)), "{hard}");

@@ -54,9 +54,19 @@ async fn level_of(server: &Server) -> i32 {
     response.expect("the level").into_inner().level
 }
 
+/// Acknowledges the changes of access that the server lists, as a user would.
 async fn raise(server: &Server, level: i32, dry_run: bool) -> Result<i32, Status> {
+    let mut client = ClusterLevelsClient::new(server.channel().await);
     let request = RaiseClusterLevelRequest { level, dry_run, ..RaiseClusterLevelRequest::default() };
-    Ok(ClusterLevelsClient::new(server.channel().await).raise(request).await?.into_inner().level)
+
+    let mut response = client.raise(request).await;
+    if let Err(refusal) = &response
+        && let Some((_, digest)) = refusal.message().split_once("--acknowledge=")
+    {
+        let acknowledged = digest.parse().expect("a digest");
+        response = client.raise(RaiseClusterLevelRequest { acknowledged, ..request }).await;
+    }
+    Ok(response?.into_inner().level)
 }
 
 fn node_with(name: &str, levels: Levels) -> Node {

@@ -12,7 +12,7 @@ fn the_newest_backup_of_a_name_counts() {
     let fixture = Fixture::new();
     let repository = &fixture.repository;
     let finish = |name: &str, time_ms, content: &[u8]| {
-        let manifest = Manifest { format: 1, name: name.into(), time_ms, ..Manifest::default() };
+        let manifest = Manifest { format: 1, name: name.into(), time_ms, objects_format: 6, ..Manifest::default() };
         repository.finish(&manifest, vec![("z".into(), Box::new(Cursor::new(content.to_vec())))]).unwrap()
     };
 
@@ -49,7 +49,7 @@ fn a_node_cannot_write_a_manifest_and_a_hidden_one_keeps_its_copies() {
     let node = Repository::open(fixture.repository.for_node(), PASSWORD).unwrap().unwrap();
     let saved = node.save_quiesced(&fixture.tree("backup"), None, Arc::default()).unwrap();
     let first = fixture.finish("backup", &saved);
-    let empty = Manifest { name: "backup".into(), ..Manifest::default() };
+    let empty = Manifest { name: "backup".into(), objects_format: 6, ..Manifest::default() };
     assert!(node.finish(&empty, Vec::new()).unwrap_err().to_string().contains("a node may write only"));
 
     fixture.repository.finish(&empty, Vec::new()).unwrap();
@@ -93,7 +93,7 @@ fn a_damaged_snapshot_file_is_shown_and_costs_no_data_until_it_is_deleted() {
 fn an_amended_backup_keeps_its_files_and_its_position() {
     let fixture = Fixture::new();
     let repository = &fixture.repository;
-    let mut first = Manifest { name: "first".into(), ..Manifest::default() };
+    let mut first = Manifest { name: "first".into(), objects_format: 6, ..Manifest::default() };
     assert!(repository.amend(&first).is_err());
     repository.finish(&first, vec![("store".into(), Box::new(Cursor::new(noise(1, 50_000))))]).unwrap();
     let second = fixture.finish("second", &fixture.save("second", None));

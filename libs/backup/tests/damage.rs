@@ -223,7 +223,7 @@ fn a_backup_is_not_complete_without_its_snapshots_and_their_blobs() {
     let other = ClaimCopy { name: "other".into(), group: 3, ..good.clone() };
     let claims = vec![forgotten, copy("db", 1, 10_000), copy("log", 1, 1), good, other];
     fs::remove_file(fixture.files("data").pop().unwrap()).unwrap();
-    let manifest = Manifest { name: "backup".into(), claims, ..Manifest::default() };
+    let manifest = Manifest { name: "backup".into(), claims, objects_format: 6, ..Manifest::default() };
     let manifest = fixture.repository.finish(&manifest, Vec::new()).unwrap();
     assert_eq!(manifest.missing, ["forgotten", "db", "log", "other"]);
     assert!(manifest.left_out[2].starts_with("PVC log is not saved, because the copy of PVC db"), "{manifest:?}");

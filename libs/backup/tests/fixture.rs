@@ -96,7 +96,8 @@ impl Fixture {
 
     pub fn finish(&self, backup: &str, saved: &SavedVolume) -> Manifest {
         let claim = ClaimCopy { name: "data".into(), snapshot: saved.snapshot.clone(), ..ClaimCopy::default() };
-        let manifest = Manifest { format: 1, name: backup.into(), claims: vec![claim], ..Manifest::default() };
+        let manifest =
+            Manifest { format: 1, name: backup.into(), claims: vec![claim], objects_format: 6, ..Manifest::default() };
         self.repository.finish(&manifest, vec![("objects".into(), Box::new(&b"the objects"[..]))]).unwrap()
     }
 

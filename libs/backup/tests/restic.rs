@@ -63,7 +63,7 @@ fn a_blob_of_an_image_is_read_once_and_outlives_its_first_backup() {
     ];
 
     for (name, open, reason) in sources {
-        let manifest = Manifest { name: name.into(), ..Manifest::default() };
+        let manifest = Manifest { name: name.into(), objects_format: 6, ..Manifest::default() };
         repository.finish(&manifest, vec![("store".into(), Box::new(name.as_bytes()))]).unwrap();
         let blobs = repository.save_blobs(&digests, open).unwrap();
         assert!(blobs.failures.len() == 1 && blobs.failures[&wrong].ends_with(reason), "{:?}", blobs.failures);

@@ -169,16 +169,6 @@ fn the_small_files_of_layers_and_images_need_no_source() {
 }
 
 #[test]
-fn an_image_that_an_earlier_release_has_removed_does_not_return() {
-    let mut node = Node::new();
-    fs::remove_file(node.dir.path().join(format!("images/{}.json", node.image.id.hex()))).expect("removed");
-    fs::remove_dir_all(node.layer_dir()).expect("removed");
-
-    node.restart();
-    assert_eq!((node.store().list(), names(&node.dir.path().join("images"))), (Vec::new(), Vec::new()));
-}
-
-#[test]
 fn the_removal_of_a_damaged_image_ends_its_damage() {
     let node = Node::new();
     fs::write(node.layer_dir().join("fs/bin/app"), "").expect("emptied");

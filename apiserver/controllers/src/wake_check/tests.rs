@@ -122,7 +122,7 @@ fn a_loaded_image_that_only_some_nodes_have_prevents_only_the_stop() {
 #[test]
 fn an_image_of_the_cluster_is_on_each_node_that_can_fetch_it() {
     let old = node("a", "").replace("there", "other");
-    let new = old.replace("images: [", "declaredFeatures: [ClusterImages], images: [");
+    let new = old.replace("images: [", "nodeInfo: {architecture: amd64}, images: [");
     let kept = "apiVersion: minipod.dev/v1\nkind: ClusterImage\nmetadata: {name: there-e244f187f6}\nspec: {image: there}\n\
                 status: {versions: [{current: true}], conditions: [{type: Available, status: 'True'}]}";
     let lost = kept.replace("True", "False");
