@@ -10,7 +10,7 @@ use minipod_scrub::{Pass, Scrubber};
 
 use super::integrity::Checksums;
 use super::mounted_tests::MountedImage;
-use super::tests::{DIR, FILE, LINK, SYMLINK, gzip, load, names, no_change, oci, tarball};
+use super::tests::{DIR, FILE, LINK, SYMLINK, gzip, load, no_change, oci, tarball};
 use super::*;
 
 struct Node {
