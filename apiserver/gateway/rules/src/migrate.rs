@@ -338,8 +338,8 @@ fn widens_guarded_rule(members: &[&Served]) -> bool {
     let Some(first) = guarded.first() else { return false };
 
     let differs = |member: &&Served| {
-        let (a, b) = (&member.parsed.options, &first.parsed.options);
-        a.is_stricter_than(b) || b.is_stricter_than(a)
+        let options = &member.parsed.options;
+        options.is_stricter_than(&first.parsed.options) || first.parsed.options.is_stricter_than(options)
     };
     let admits_anybody = |member: &&Served| member.is_unmarked && member.parsed.options.admits_anonymous();
     guarded.iter().any(differs) || (guarded.len() < members.len() && guarded.iter().any(admits_anybody))

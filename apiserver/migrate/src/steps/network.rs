@@ -7,7 +7,7 @@ use minipod_api_types::{
     service_traffic::{self, HEADLESS, SOURCE_RANGES},
 };
 use minipod_apiserver_gateway_rules::{migrate::MigratedIngress, previous_release::needs_marker};
-use minipod_kube_schema::{elements, text};
+use minipod_kube_schema::{INGRESS_CLASS_ANNOTATION, elements, text};
 use minipod_proto::{
     Kind,
     network_names::ALSO_AT_LOOPBACK,
@@ -20,7 +20,6 @@ use super::{Change, Draft, ENFORCED, Facts, json};
 const TRAFFIC_MARKER: &str = "minipod.dev/enforced-traffic";
 const SHARING_ANNOTATIONS: [&str; 3] =
     ["minipod.dev/shared-address", "metallb.io/allow-shared-ip", "metallb.universe.tf/allow-shared-ip"];
-const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 const SLICE_MANAGER: &str = "endpointslice.kubernetes.io/managed-by";
 const OWN_SLICE_MANAGERS: [&str; 2] = ["endpointslice-controller.k8s.io", "endpointslicemirroring-controller.k8s.io"];
 const DEFAULT_AFFINITY_S: u32 = 10_800;
@@ -170,8 +169,8 @@ pub(super) fn ingress(draft: &mut Draft, facts: &Facts) {
         if draft.content()["spec"]["ingressClassName"] == CLASS {
             draft.set_aside_field("/spec/ingressClassName", SERVED);
         }
-        if draft.original.meta().annotations.get(CLASS_ANNOTATION).is_some_and(|class| class == CLASS) {
-            draft.set_aside_annotations(&[CLASS_ANNOTATION], SERVED);
+        if draft.original.meta().annotations.get(INGRESS_CLASS_ANNOTATION).is_some_and(|class| class == CLASS) {
+            draft.set_aside_annotations(&[INGRESS_CLASS_ANNOTATION], SERVED);
         }
     }
 

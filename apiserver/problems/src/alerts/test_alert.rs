@@ -48,6 +48,5 @@ pub(crate) async fn send_test_alert(registry: &Registry, request: AlertTestReque
 
     let Delivery { status, answer, failure } = delivery;
     let failure = failure.unwrap_or_default();
-    let (failure, advice, status) = (failure.reason, failure.advice.to_owned(), status.into());
-    Ok(AlertTestResult { failure, advice, status, answer })
+    Ok(AlertTestResult { failure: failure.reason, advice: failure.advice.to_owned(), status: status.into(), answer })
 }

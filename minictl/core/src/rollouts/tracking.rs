@@ -51,7 +51,10 @@ impl OutdatedStatus {
 pub async fn last_lines(connection: &Connection, deployment: &Object) -> Vec<String> {
     // The caller's message about the failure says if the record is unreadable.
     let Ok(Some(verdict)) = GuardVerdict::of(deployment.meta()) else { return Vec::new() };
-    let Some(pod) = verdict.failed_pod.filter(|_| verdict.phase.has_failed()) else { return Vec::new() };
+    if !verdict.phase.has_failed() {
+        return Vec::new();
+    }
+    let Some(pod) = verdict.failed_pod else { return Vec::new() };
     quoted_log(connection, pod.last_lines_request(&deployment.meta().namespace), &pod.container).await
 }
 
