@@ -125,8 +125,12 @@ pub(crate) async fn list_in(store: &impl Datastore) -> Result<Vec<SetAsideEntry>
         entry.fields.clone_from(fields);
 
         let object = entry.manifest(live.as_ref()).and_then(|manifest| entry.object_of(manifest));
-        let Entry { kind, namespace, name, reasons, .. } = entry;
-        listed.push(SetAsideEntry { id, kind, namespace, name, reasons, object });
+        let has_namesake = entry.object.is_some() && stored.is_some();
+        let Entry { kind, namespace, name, mut reasons, .. } = entry;
+        if has_namesake {
+            reasons.push("another object has its name now, and applying it changes that one".to_owned());
+        }
+        listed.push(SetAsideEntry { id, kind, namespace, name, reasons, object, has_namesake });
     }
 
     Ok(listed)
@@ -137,6 +141,12 @@ async fn delete(store: &impl Datastore, entry: Item) {
     if let Err(error) = store.commit(StoreTransaction { guards, writes: vec![KeyWrite::Delete(entry.key)] }).await {
         tracing::debug!(%error, "an entry that is no longer set aside stays until the next list");
     }
+}
+
+/// Applying a reference to an owner that has gone would delete the object.
+fn without_owners(mut object: Json) -> Json {
+    json::remove(&mut object, "/metadata/ownerReferences");
+    object
 }
 
 fn is_applied(object: &Json, pointer: &str, value: &Json) -> bool {
@@ -152,9 +162,7 @@ impl Entry {
         let current = live.to_json();
 
         if self.object.is_some() {
-            let mut content = self.manifest(None).unwrap_or_default();
-            json::remove(&mut content, "/metadata");
-            return json::includes(&current, &content);
+            return json::includes(&current, &self.manifest(None).unwrap_or_default());
         }
 
         let are_applied = self.fields.iter().all(|(pointer, value)| is_applied(&current, pointer, value));
@@ -164,7 +172,7 @@ impl Entry {
     /// `None` if the entry only reports a change, or its object cannot be read.
     fn manifest(&self, live: Option<&Object>) -> Option<Json> {
         let mut manifest = match &self.object {
-            Some(original) => original.clone(),
+            Some(original) => without_owners(original.clone()),
             None if self.fields.is_empty() => return None,
             None => live?.to_json(),
         };

@@ -199,7 +199,9 @@ fn what_is_set_aside_is_listed_until_it_is_applied() {
         assert_eq!(manifest.meta().uid, "");
         manifest.meta_mut().expect("metadata").uid = format!("{kind}-{}", entry.name);
 
-        let before = original.object(kind, &manifest.key()).expect("the original");
+        let mut before = original.object(kind, &manifest.key()).expect("the original");
+        before.meta_mut().expect("metadata").owner_references.clear();
+        assert_eq!(manifest.meta().owner_references, []);
         assert!(crate::steps::json::includes(&manifest.to_json(), &before.to_json()), "{manifest:?}");
 
         data.store(&manifest);
@@ -216,6 +218,18 @@ fn fields_go_with_their_object_but_an_object_outlives_a_namesake() {
     let kinds: Vec<String> = data.set_aside().into_iter().map(|entry| entry.kind).collect();
     assert_eq!(kinds.len(), ENTRIES_OF_ONE_COPY - 1);
     assert!(!kinds.contains(&"Secret".to_owned()), "{kinds:?}");
+}
+
+#[test]
+fn an_object_stays_listed_and_is_marked_while_a_namesake_lacks_a_part_of_it() {
+    let (data, _) = migrated(old_data(1));
+    let mut class_without_default_mark = default_ingress_class();
+    class_without_default_mark.meta_mut().expect("metadata").annotations.clear();
+    data.store(&class_without_default_mark);
+    data.store(&object(Kind::PersistentVolume, "n0", "", "spec: {hostPath: {path: /other}}"));
+
+    let marked = data.set_aside().into_iter().filter(|entry| entry.has_namesake);
+    assert_eq!(Vec::from_iter(marked.map(|entry| entry.kind)), ["IngressClass", "PersistentVolume"]);
 }
 
 #[test]

@@ -58,7 +58,7 @@ pub(super) async fn run(connection: &Connection, options: &SetAsideArgs) -> Resu
         None if options.discard => discard(connection, &entries).await,
         None => print_table_or(&set_aside::table(&entries), "nothing is set aside"),
         Some(SetAsideFormat::Json) => print_json_items(entries.iter().map(entry_json)),
-        Some(SetAsideFormat::Yaml) => print_manifests(&entries),
+        Some(SetAsideFormat::Yaml) => print_manifests(&entries, options.object.is_some()),
     }
 }
 
@@ -80,16 +80,21 @@ fn entry_json(entry: &SetAsideEntry) -> EntryJson<'_> {
     }
 }
 
-fn print_manifests(entries: &[SetAsideEntry]) -> Result<(), CliError> {
+fn print_manifests(entries: &[SetAsideEntry], are_named: bool) -> Result<(), CliError> {
     let mut documents = Vec::new();
     for entry in entries {
-        match &entry.object {
+        match manifest_of(entry, are_named) {
             Some(object) => documents.push(manifest::to_yaml(object)),
-            None => print_warning!("{} has nothing to apply: {}", set_aside::name(entry), entry.reasons.join(". ")),
+            None => print_warning!("nothing is printed for {}: {}", set_aside::name(entry), entry.reasons.join(". ")),
         }
     }
 
     print(&documents.join("---\n"))
+}
+
+/// Applying all entries must not overwrite a newer object, so an entry with a namesake is printed only by name.
+fn manifest_of(entry: &SetAsideEntry, is_named: bool) -> Option<&Object> {
+    entry.object.as_ref().filter(|_| is_named || !entry.has_namesake)
 }
 
 async fn discard(connection: &Connection, entries: &[SetAsideEntry]) -> Result<(), CliError> {
@@ -103,6 +108,15 @@ async fn discard(connection: &Connection, entries: &[SetAsideEntry]) -> Result<(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_entry_with_a_namesake_is_printed_only_by_name() {
+        for (has_namesake, is_named, is_printed) in [(false, false, true), (true, false, false), (true, true, true)] {
+            let entry = SetAsideEntry { object: Some(Object::default()), has_namesake, ..SetAsideEntry::default() };
+
+            assert_eq!(manifest_of(&entry, is_named).is_some(), is_printed, "{has_namesake} {is_named}");
+        }
+    }
 
     #[test]
     fn an_argument_names_only_the_entry_with_its_kind_name_and_namespace() {
