@@ -214,12 +214,14 @@ impl AlertTracker {
         self.take_newest();
     }
 
-    /// Gives each alert its latest description from the problem list.
+    /// Gives each alert its latest description from the problem list. A resolution keeps the one that its receiver
+    /// knows, because the last cause of a problem is often only a trace of its recovery.
     pub fn take_newest(&mut self) {
         for alert in &mut self.alarms {
+            let resolves_known_alert = alert.ended_at.is_some() && was_delivered(alert);
             if !alert.further.is_empty() {
                 alert.cause = overflow_cause(alert.further.len());
-            } else if let Some(newest) = self.newest.get(&alert.id) {
+            } else if let Some(newest) = self.newest.get(&alert.id).filter(|_| !resolves_known_alert) {
                 alert.cause.clone_from(&newest.cause);
                 alert.remedy.clone_from(&newest.remedy);
                 alert.command.clone_from(&newest.command);

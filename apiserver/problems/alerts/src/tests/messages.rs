@@ -26,6 +26,7 @@ fn a_problem_sends_one_firing_and_one_resolved_message() {
         assert_eq!(world.writes, writes, "open problems need no write");
         assert_eq!(world.have(&[], 69), SILENCE);
         assert_eq!(world.run(2), ["-a -b"]);
+        assert_eq!(world.received[1].1.alarms[0].cause, "the cause of a", "a resolution repeats the announced cause");
 
         let writes = world.writes;
         assert_eq!(world.run(3_600), SILENCE);
