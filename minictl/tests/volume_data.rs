@@ -245,6 +245,30 @@ async fn a_destination_keeps_the_settings_that_are_not_given() {
 }
 
 #[tokio::test]
+async fn a_destination_and_a_schedule_are_saved_while_the_server_writes_them() {
+    for (words, kind, key, field, value) in [
+        ("backup destination nas --bandwidth 1Mi", Kind::BackupDestination, "nas", "bytesPerSecond", "1Mi"),
+        ("backup create --schedule @weekly", Kind::BackupPlan, "default/scheduled", "schedule", "@weekly"),
+    ] {
+        let fake = cluster().await;
+        fake.put_backup(BackupSummary::default(), Vec::new());
+        fake.put(object(Kind::BackupPlan, "scheduled", "spec: {destination: nas, schedule: '@daily'}"));
+
+        // The fake serves in this thread, so a write falls between any two calls.
+        let server = async {
+            while fake.calls("update") == 0 {
+                fake.put(fake.stored(kind, key).unwrap());
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::join!(printed(&fake, words), server);
+
+        assert_eq!(fake.stored(kind, key).unwrap().to_json()["spec"][field], value);
+        assert!(fake.calls("update") > 1, "the first attempt loses the race");
+    }
+}
+
+#[tokio::test]
 async fn verify_and_prune_go_on_after_a_failure() {
     let fake = cluster().await;
     for (namespace, damage) in [("away", ""), ("bank", "a block\x1b is gone"), ("shop", "")] {

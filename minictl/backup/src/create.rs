@@ -12,6 +12,7 @@ use minictl_core::objects;
 use minictl_core::view::text;
 use minictl_core::volumes::operations::{self, TimeLimit};
 use minictl_core::volumes::view::recovery;
+use minictl_core::waiting::retry_on_conflict;
 use minipod_client::Query;
 use minipod_proto::data_kinds::{BackupPlan, DEFAULT_KEEP, Exclusion, Phase, PlanSpec, PlanStatus, new_object};
 use minipod_proto::v1::PersistentVolumeClaim;
@@ -129,11 +130,9 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
         meta: operations::named(namespace, name),
         spec: options.applied_to(PlanSpec { destination, claims, schedule, ..PlanSpec::default() }),
     };
-    let existing = operations::find(connection, wanted.kind, &wanted.meta).await?;
-    let existing = existing.as_ref().and_then(BackupPlan::read);
-    let CreatedBackup { name: result, sentence, is_incomplete } = match existing {
+    let CreatedBackup { name: result, sentence, is_incomplete } = match find_plan(connection, &wanted).await? {
         _ if options.schedule.is_some() => {
-            let sentence = save_schedule(connection, options, wanted, existing).await?;
+            let sentence = retry_on_conflict(async || save_schedule(connection, options, &wanted).await).await?;
             CreatedBackup { name: name.to_owned(), sentence, is_incomplete: false }
         }
         Some(plan) if !plan.spec.schedule.is_empty() => {
@@ -183,16 +182,20 @@ struct CreatedBackup {
     is_incomplete: bool,
 }
 
+async fn find_plan(connection: &Connection, wanted: &RequestedPlan) -> Result<Option<BackupPlan>, CliError> {
+    let stored = operations::find(connection, wanted.kind, &wanted.meta).await?;
+    Ok(stored.as_ref().and_then(BackupPlan::read))
+}
+
 /// Creates or updates a scheduled plan.
 async fn save_schedule(
     connection: &Connection,
     options: &CreateArgs,
-    wanted: RequestedPlan,
-    existing: Option<BackupPlan>,
+    wanted: &RequestedPlan,
 ) -> Result<String, CliError> {
     let client = &connection.client;
     let PlanSpec { destination, claims, schedule, .. } = wanted.spec.clone();
-    let (saved, verb) = match existing {
+    let (saved, verb) = match find_plan(connection, wanted).await? {
         Some(plan) => {
             let mut spec = options.applied_to(PlanSpec { destination, claims, schedule, ..plan.spec.clone() });
             // Time-based retention lowers the default of `keep`. Asking to keep more must never delete a backup.

@@ -8,6 +8,7 @@ use minictl_core::connection::Connection;
 use minictl_core::console::print_warning;
 use minictl_core::error::CliError;
 use minictl_core::volumes::operations::{self, find_system_secret, named};
+use minictl_core::waiting::retry_on_conflict;
 use minipod_client::ClientError;
 use minipod_proto::data_kinds::{
     BackupDestination, DestinationSpec, DirectorySpec, S3_KEYS, S3_TOKEN_KEY, S3Spec, SECRETS_NAMESPACE, new_object,
@@ -193,8 +194,17 @@ async fn save_by_plan(
     }
 }
 
-/// Writes the objects and test-reads the storage. If that fails, undoes the writes.
+/// The API server writes a destination's status at any time, so an attempt can lose a race.
 async fn save_with(
+    connection: &Connection,
+    options: &DestinationArgs,
+    password: &PasswordChange,
+) -> Result<SavedDestination, CliError> {
+    retry_on_conflict(async || try_to_save(connection, options, password).await).await
+}
+
+/// Writes the objects and test-reads the storage. If that fails, undoes the writes.
+async fn try_to_save(
     connection: &Connection,
     options: &DestinationArgs,
     password: &PasswordChange,
@@ -221,29 +231,37 @@ async fn save_with(
     let after = new_object(Kind::BackupDestination, before.as_ref().map_or(&meta, Object::meta), &spec);
     changes.push(Change { kind: Kind::BackupDestination, meta, before, after: Some(after) });
 
+    let mut attempted = 0;
     let checked = async {
         for change in &changes {
+            attempted += 1;
             perform(connection, change).await?;
         }
         contents::read(connection, name, password).await
     };
-    match checked.await {
-        Ok(contents) => Ok(SavedDestination { verb, contents }),
-        Err(error) => {
-            if matches!(&error, CliError::Client(error) if error.is_already_exists()) {
-                // Another command has created the destination meanwhile, and relies on the new objects.
-                changes.retain(|change| change.before.is_some());
-            }
+    let error = match checked.await {
+        Ok(contents) => return Ok(SavedDestination { verb, contents }),
+        Err(error) => error,
+    };
 
-            for change in changes.iter().rev() {
-                if let Err(error) = undo(connection, change).await {
-                    print_warning!("a change stays: {error}");
-                }
-            }
+    // A write that lost a race has had no effect. Any other failed one may have had.
+    let has_lost_race = matches!(&error, CliError::Client(error) if error.is_conflict());
+    changes.truncate(attempted - usize::from(has_lost_race));
+    if matches!(&error, CliError::Client(error) if error.is_already_exists()) {
+        // Another command has created the destination meanwhile, and relies on the new objects.
+        changes.retain(|change| change.before.is_some());
+    }
 
-            Err(CliError::DestinationNotSaved { name: name.to_owned(), cause: Box::new(error) })
+    for change in changes.iter().rev() {
+        if let Err(error) = undo(connection, change).await {
+            print_warning!("a change stays: {error}");
         }
     }
+
+    if has_lost_race {
+        return Err(error);
+    }
+    Err(CliError::DestinationNotSaved { name: name.to_owned(), cause: Box::new(error) })
 }
 
 async fn keys_change(connection: &Connection, name: &str, credentials: S3Credentials) -> Result<Change, CliError> {
