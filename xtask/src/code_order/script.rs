@@ -1,16 +1,19 @@
 //! Generates the linker script that groups hot functions, from the linker map and the names of the functions that ran.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use super::staleness::{CodeSize, END_SYMBOL, ORDERED_END_SYMBOL, START_SYMBOL};
 
 /// A pattern may also match this many bytes of functions that have not run. A larger value gives fewer patterns.
 const SLACK_BYTES: u64 = 8_000;
 /// The longest pattern. Names of generic functions have hundreds of characters.
-const LONGEST_PATTERN: usize = 80;
+const LONGEST_PATTERN: usize = 100;
 const TEXT: &str = ".text";
-/// The start of the hash at the end of a function's name. The hash changes with the dependencies of the crate.
-const HASH: &str = "17h";
+/// In a symbol, each crate's name follows this tag, a hash and `_`. The hash changes with the crate's dependencies.
+const CRATE_TAG: &str = "Cs";
+/// The hash has 64 bits, in base 62 without leading zeros.
+const HASH_DIGITS: RangeInclusive<usize> = 9..=11;
 const COLUMNS: usize = 120;
 
 const HEAD: &str = "\
@@ -19,8 +22,9 @@ const HEAD: &str = "\
 ";
 
 /// The section of one function.
-struct Section<'a> {
-    name: &'a str,
+struct Section {
+    /// See [`without_hashes`].
+    name: String,
     /// With the padding that its alignment causes.
     bytes: u64,
     has_run: bool,
@@ -67,7 +71,7 @@ fn text_bytes(map: &str) -> u64 {
 
 /// Reads lld's map. A line has two addresses, a size, an alignment, and either `FILE:(SECTION)` or a symbol of the
 /// section above it. Identical functions share one section, which then has all of their symbols.
-fn sections_by_crate<'a>(map: &'a str, have_run: &BTreeSet<&str>) -> BTreeMap<&'a str, Vec<Section<'a>>> {
+fn sections_by_crate<'a>(map: &'a str, have_run: &BTreeSet<&str>) -> BTreeMap<&'a str, Vec<Section>> {
     let mut crates = BTreeMap::<&str, Vec<Section>>::new();
     let mut present = None;
     for line in map.lines() {
@@ -76,7 +80,7 @@ fn sections_by_crate<'a>(map: &'a str, have_run: &BTreeSet<&str>) -> BTreeMap<&'
         if let Some((file, name)) = last.strip_suffix(')').and_then(|input| input.rsplit_once(":(")) {
             present = crate_of(file).filter(|_| name.starts_with(TEXT));
             let bytes = u64::from_str_radix(size, 16).unwrap_or(0).next_multiple_of(alignment.parse().unwrap_or(1));
-            let section = Section { name, bytes, has_run: false };
+            let section = Section { name: without_hashes(name), bytes, has_run: false };
             if let Some(name) = present {
                 crates.entry(name).or_default().push(section);
             }
@@ -88,6 +92,21 @@ fn sections_by_crate<'a>(map: &'a str, have_run: &BTreeSet<&str>) -> BTreeMap<&'
     crates
 }
 
+/// Replaces the hash of each crate in a section's name with `*`.
+fn without_hashes(name: &str) -> String {
+    let mut pattern = String::new();
+    let mut rest = name;
+    while let Some((before, after)) = rest.split_once(CRATE_TAG) {
+        pattern.extend([before, CRATE_TAG]);
+        rest = after;
+        if let Some(digits) = after.find('_').filter(|digits| HASH_DIGITS.contains(digits)) {
+            pattern.push('*');
+            rest = &after[digits..];
+        }
+    }
+    pattern + rest
+}
+
 /// The map names a crate's object file `DIR/libCRATE-HASH.rlib(MEMBER)`.
 fn crate_of(file: &str) -> Option<&str> {
     let (archive, _) = file.rsplit('/').next()?.split_once(".rlib(")?;
@@ -96,16 +115,16 @@ fn crate_of(file: &str) -> Option<&str> {
 
 /// Adds the shortest prefixes, of at least `length` characters, that cover the sections that have run. Returns the
 /// size of all sections that they match.
-fn add_patterns<'a>(sections: Vec<&Section<'a>>, length: usize, patterns: &mut Vec<&'a str>) -> u64 {
+fn add_patterns<'a>(sections: Vec<&'a Section>, length: usize, patterns: &mut Vec<&'a str>) -> u64 {
     let mut groups = BTreeMap::<&str, Vec<&Section>>::new();
     for section in sections {
-        groups.entry(section.name.get(..length).unwrap_or(section.name)).or_default().push(section);
+        groups.entry(section.name.get(..length).unwrap_or(&section.name)).or_default().push(section);
     }
 
     let mut matched_bytes = 0;
     for (start, group) in groups.into_iter().filter(|(_, group)| group.iter().any(|section| section.has_run)) {
         let unused_bytes: u64 = group.iter().filter(|section| !section.has_run).map(|section| section.bytes).sum();
-        let is_whole_name = start.len() < length || start.ends_with(HASH);
+        let is_whole_name = start.len() < length;
         if unused_bytes <= SLACK_BYTES || is_whole_name || length >= LONGEST_PATTERN {
             patterns.push(start);
             matched_bytes += group.iter().map(|section| section.bytes).sum::<u64>();
@@ -121,7 +140,7 @@ fn wrapped(mut text: String, patterns: &[&str]) -> String {
     for pattern in patterns {
         let used = text.rsplit('\n').next().map_or(0, str::len);
         text.push_str(if used + pattern.len() + " *)".len() > COLUMNS { "\n  " } else { " " });
-        text.push_str(pattern);
+        text.push_str(pattern.trim_end_matches('*'));
         text.push('*');
     }
     text + ")\n"
@@ -133,26 +152,26 @@ mod tests {
 
     const MAP: &str = "
         1000 1000 9000 64 .text
-        1000 1000 3000 16 /t/libstore-2b.rlib(store-2b.store.3c-cgu.0.rcgu.o):(.text._ZN5store4read17h01E)
-        1000 1000 3000  1     _ZN5store4read17h01E
-        4000 4000 3000 16 /t/libstore-2b.rlib(store-2b.store.3c-cgu.0.rcgu.o):(.text._ZN5store4read17h02E)
-        4000 4000 3000  1     _ZN5store4read17h02E
-        7000 7000 3000 16 /t/libstore-2b.rlib(store-2b.store.3c-cgu.0.rcgu.o):(.text._ZN5store6repair17h03E)
-        7000 7000 3000  1     _ZN5store6repair17h03E
-        a000 a000   10 16 /t/libsmall-4d.rlib(small-4d.small.3c-cgu.0.rcgu.o):(.text._ZN5small1a17h04E)
-        a000 a000   10  1     _ZN5small1a17h04E
-        a000 a000   10  1     _ZN4twin1a17h05E
-        a010 a010   10 16 /t/libcold-6f.rlib(cold-6f.cold.3c-cgu.0.rcgu.o):(.text._ZN4cold1a17h06E)
-        a010 a010   10  1     _ZN4cold1a17h06E
+        1000 1000 3000 16 /t/libstore-2b.rlib(store-2b.store.3c-cgu.0.rcgu.o):(.text._RNvCsaaaaaaaaaaa_5store4read)
+        1000 1000 3000  1     _RNvCsaaaaaaaaaaa_5store4read
+        4000 4000 3000 16 /t/libstore-2b.rlib(store-2b.store.3c-cgu.0.rcgu.o):(.text._RNvCsbbbbbbbbbb_5store4read)
+        4000 4000 3000  1     _RNvCsbbbbbbbbbb_5store4read
+        7000 7000 3000 16 /t/libstore-2b.rlib(store-2b.store.3c-cgu.0.rcgu.o):(.text._RNvCsaaaaaaaaaaa_5store6repair)
+        7000 7000 3000  1     _RNvCsaaaaaaaaaaa_5store6repair
+        a000 a000   10 16 /t/libsmall-4d.rlib(small-4d.small.3c-cgu.0.rcgu.o):(.text._RNvCsccccccccccc_5small1a)
+        a000 a000   10  1     _RNvCsccccccccccc_5small1a
+        a000 a000   10  1     _RNvCsddddddddddd_4twin1a
+        a010 a010   10 16 /t/libcold-6f.rlib(cold-6f.cold.3c-cgu.0.rcgu.o):(.text._RNvCseeeeeeeeeee_4cold1a)
+        a010 a010   10  1     _RNvCseeeeeeeeeee_4cold1a
         a020 a020   10 16 /usr/lib/libc.a(malloc.o):(.text)
         a020 a020   10  1     malloc";
 
     #[test]
     fn patterns_cover_the_functions_that_have_run_and_have_no_hash() {
-        let profile = "fl=a.rs\nfn=_ZN5store4read17h01E'2\n1 2\nfn=_ZN4twin1a17h05E\nfn=malloc\n";
+        let profile = "fl=a.rs\nfn=_RNvCsaaaaaaaaaaa_5store4read'2\n1 2\nfn=_RNvCsddddddddddd_4twin1a\nfn=malloc\n";
         let script = make(MAP, &functions_of(profile).collect()).expect("a script");
         let entries: Vec<&str> = script.lines().filter(|line| line.starts_with('*')).collect();
-        assert_eq!(entries, ["*libsmall-*( .text*)", "*libstore-*( .text._ZN5store4read17h*)", "*(.text .text.*)"]);
+        assert_eq!(entries, ["*libsmall-*( .text*)", "*libstore-*( .text._RNvCs*_5store4read*)", "*(.text .text.*)"]);
         assert_eq!(CodeSize::of_script(&script), Some(CodeSize { total_bytes: 0x9000, ordered_bytes: 0x6010 }));
         assert!(make(MAP, &["other"].into()).is_err_and(|error| error.contains("same program")));
     }
