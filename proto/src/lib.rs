@@ -82,6 +82,7 @@ pub mod network_names;
 pub mod node_loss;
 pub mod node_pages;
 mod objects;
+pub mod planned_gaps;
 pub mod pod_defaults;
 pub mod policies;
 pub mod problem;
@@ -131,6 +132,7 @@ pub const RECORDS: &[RecordType] = &[
     RecordType::on::<data_kinds::Author>(Kind::ClusterBackupPlan),
     RecordType::on::<guarded_rollouts::GuardVerdict>(Kind::Deployment),
     RecordType::on::<image_pins::ImagePins>(Kind::Pod),
+    RecordType::on::<planned_gaps::PlannedGap>(Kind::EndpointSlice),
     RecordType::on::<sleep::PodSleep>(Kind::Pod),
     RecordType::on::<sleep_ignore::ServiceSleep>(Kind::EndpointSlice),
 ];

@@ -69,6 +69,10 @@ impl ClusterView for Cache {
         entries.into_iter().map(|entry| SharedObject(entry)).collect()
     }
 
+    fn cluster_level(&self) -> i32 {
+        self.level().level
+    }
+
     fn is_closed_by_default(&self) -> bool {
         self.level().level >= minipod_proto::publishing::CLOSED_LEVEL
     }

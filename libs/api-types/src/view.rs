@@ -23,6 +23,11 @@ pub trait ClusterView {
     /// The objects that list this uid in their `ownerReferences`.
     fn dependents(&self, uid: &str) -> Vec<SharedObject>;
 
+    /// The cluster's level, which says which formats may be stored. The default allows all of them.
+    fn cluster_level(&self) -> i32 {
+        i32::MAX
+    }
+
     /// Whether the cluster has reached [`minipod_proto::publishing::CLOSED_LEVEL`].
     fn is_closed_by_default(&self) -> bool {
         false

@@ -166,6 +166,10 @@ pub struct Backend {
     /// Set while the Service has no endpoints because its workload may sleep.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wake: Option<Wake>,
+    /// Set while the Service's last ready pod is being replaced on purpose. Requests then wait for the next one,
+    /// instead of going to `endpoints`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gap: Option<Gap>,
     /// Set if some requests do not count as activity of a workload that can sleep.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ignored: Option<Box<IgnoredTraffic>>,
@@ -195,6 +199,16 @@ pub struct IgnoredTraffic {
     pub clients: Vec<Range>,
     /// Whether the workload sleeps and can wake. The gateway then responds on its behalf.
     pub is_asleep: bool,
+}
+
+/// A planned gap between two ready pods of a backend.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Gap {
+    /// The clients whose requests do not wait, such as the Service's own pods.
+    pub exempt_clients: Vec<IpAddr>,
+    /// How long a request may wait, in milliseconds.
+    pub timeout_ms: u64,
 }
 
 /// How to wake a backend's sleeping workload.
