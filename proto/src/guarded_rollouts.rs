@@ -164,6 +164,8 @@ pub enum FailureKind {
     AdmissionRejected,
     /// A node has not acknowledged the end of the observation period in time.
     NodeUnreachable,
+    /// At the gateways, the new pods' errors or latency are clearly worse than the old pods'.
+    WorseResponses,
     /// A kind that a later version of minipod has written.
     #[serde(other)]
     Unknown,
@@ -193,6 +195,8 @@ pub enum RolloutWait {
         /// One such node.
         node: String,
     },
+    /// The observation period is over, but the new pods' requests at the gateways allow no verdict yet.
+    Requests,
     /// A reason that a later version of minipod has written.
     #[serde(other)]
     Unknown,

@@ -4,10 +4,14 @@
 //! A response is kept for as long as every plan of the task repeats its query. A query that a plan omits is cancelled
 //! and forgotten. Nothing is stored, so a new leader sends the queries again.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use minipod_api_types::image_pins::ImagePin;
 use minipod_proto::v1::Pod;
+use minipod_routing::samples::EndpointSamples;
 
 /// A request to one node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,6 +40,13 @@ pub enum NodeRequest {
     /// Has the API server admit the next pod of the ReplicaSet with this key, in a dry run without quotas. The response
     /// is [`NodeResponse::Admitted`]. A refusal is the error [`NodeQueryErrorKind::AccessDenied`].
     AdmitPod(String),
+    /// Has the API server ask all gateways for a sample of their requests. The response is [`NodeResponse::Requests`].
+    SampleRequests {
+        /// The backends' Services, as `NAMESPACE/NAME`.
+        services: Vec<String>,
+        /// Earlier requests are not needed.
+        since_ms: i64,
+    },
     /// Sends a request after this many seconds.
     Delayed(u32, Box<NodeRequest>),
 }
@@ -71,6 +82,17 @@ pub enum NodeResponse {
     Confirmed,
     /// Admission accepts the pod.
     Admitted(Box<AdmittedPod>),
+    /// What the gateways have sampled. It is shared, because each reconcile pass gets a copy of the responses.
+    Requests(Arc<SampledRequests>),
+}
+
+/// The result of [`NodeRequest::SampleRequests`].
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct SampledRequests {
+    /// When the gateways were asked. The samples' ages refer to this time.
+    pub taken_ms: i64,
+    /// The reports of all gateways that have responded.
+    pub endpoints: Vec<EndpointSamples>,
 }
 
 /// The result of [`NodeRequest::AdmitPod`].

@@ -8,6 +8,7 @@
 //! | when the routing table is rebuilt, and the statuses and events of routes | `routes` |
 //! | the loop that stores certificates in Secrets, and runs their orders | `site_certificates` |
 //! | the `Gateway` gRPC service: explanations, access logs and traffic | `service` |
+//! | how a guarded rollout gets the requests of its pods | `service/samples.rs` |
 //! | how a request is proxied | `nodeagent/gateway` |
 #![forbid(unsafe_code)]
 
@@ -24,6 +25,7 @@ use tokio::sync::watch;
 use tonic::service::RoutesBuilder;
 
 use crate::service::GatewayApi;
+pub use crate::service::samples::sample_requests;
 
 /// Starts the loops that maintain the routing table and the certificates. Returns each new version of the table.
 #[must_use]

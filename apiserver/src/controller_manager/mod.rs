@@ -33,6 +33,7 @@ use futures_util::{
 };
 use minipod_api_types::{ClusterView, image_updates};
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
+use minipod_apiserver_nodes::gateway::GatewayTables;
 use minipod_apiserver_outbound::Outbound;
 use minipod_apiserver_runtime::{
     Controller, Leader, LeaderElection, ObjectChange, QueueMetrics, RunsOn, Runtime, TaskOutcome, TaskQueue,
@@ -53,9 +54,9 @@ use tokio::sync::{Semaphore, SetOnce};
 pub const TASKS_AT_ONCE: usize = 128;
 
 /// Starts the workload controllers, and the setup that they wait for. At most `tasks_at_once` tasks run concurrently.
-pub fn start(runtime: &Runtime, outbound: Arc<Outbound>, tasks_at_once: usize) {
+pub fn start(runtime: &Runtime, outbound: Arc<Outbound>, gateway: GatewayTables, tasks_at_once: usize) {
     let setup = SetupController { chain: Arc::clone(&runtime.chain), is_done: Arc::default() };
-    let controllers = Controllers::new(runtime, outbound, tasks_at_once);
+    let controllers = Controllers::new(runtime, outbound, gateway, tasks_at_once);
 
     // Not `Runtime::spawn`, because the leader resigns after the shutdown has begun.
     tokio::spawn(controllers.run(Arc::clone(&setup.is_done), runtime.shutdown.clone()));
@@ -67,6 +68,7 @@ struct Controllers {
     chain: Arc<WriteChain>,
     tunnels: Arc<Tunnels>,
     outbound: Arc<Outbound>,
+    gateway: GatewayTables,
     /// Maximum number of tasks that run at the same time. Autoscalers do not count.
     tasks_at_once: usize,
     /// Limits how many autoscalers query the nodes concurrently.
@@ -85,11 +87,17 @@ struct Controllers {
 }
 
 impl Controllers {
-    fn new(runtime: &Runtime, outbound: Arc<Outbound>, tasks_at_once: usize) -> Arc<Controllers> {
+    fn new(
+        runtime: &Runtime,
+        outbound: Arc<Outbound>,
+        gateway: GatewayTables,
+        tasks_at_once: usize,
+    ) -> Arc<Controllers> {
         Arc::new(Controllers {
             chain: Arc::clone(&runtime.chain),
             tunnels: Arc::clone(&runtime.tunnels),
             outbound,
+            gateway,
             tasks_at_once,
             measurements: Semaphore::new(tasks_at_once),
             leader: Arc::clone(&runtime.leader),

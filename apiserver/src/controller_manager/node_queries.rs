@@ -5,7 +5,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
 use minipod_api_types::ClusterView;
-use minipod_apiserver_nodes::{confirmation, image_queries};
+use minipod_apiserver_gateway::sample_requests;
+use minipod_apiserver_nodes::{confirmation, gateway::GatewayTables, image_queries};
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_controllers::{ControllerTask, NextPod};
 use minipod_decisions::node_queries::{
@@ -21,12 +22,18 @@ use super::{
 impl Controllers {
     /// Starts the new queries of a task's plan, and cancels those that it no longer has.
     pub(super) fn query_nodes(&self, task: &ControllerTask, queries: BTreeSet<NodeQuery>) {
-        self.queries
-            .update(task, queries, |query| send(Arc::clone(&self.chain), Arc::clone(&self.tunnels), query).boxed());
+        self.queries.update(task, queries, |query| {
+            send(Arc::clone(&self.chain), Arc::clone(&self.tunnels), self.gateway.clone(), query).boxed()
+        });
     }
 }
 
-async fn send(chain: Arc<WriteChain>, tunnels: Arc<Tunnels>, query: NodeQuery) -> NodeQueryResult {
+async fn send(
+    chain: Arc<WriteChain>,
+    tunnels: Arc<Tunnels>,
+    gateway: GatewayTables,
+    query: NodeQuery,
+) -> NodeQueryResult {
     let NodeQuery { node, mut request, .. } = query;
     let registry = &chain.registry;
 
@@ -48,6 +55,10 @@ async fn send(chain: Arc<WriteChain>, tunnels: Arc<Tunnels>, query: NodeQuery) -
                 Ok(confirmed)
             }
             NodeRequest::AdmitPod(set) => admit_pod(&chain, &set).await,
+            NodeRequest::SampleRequests { services, since_ms } => {
+                let sampled = sample_requests(&gateway, &*registry.cache, &tunnels, &services, since_ms).await;
+                Ok(NodeResponse::Requests(Arc::new(sampled)))
+            }
         };
     }
 }

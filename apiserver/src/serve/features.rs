@@ -31,7 +31,7 @@ const RECORDS: &[&[RecordType]] = &[
 
 /// The running features.
 pub(super) struct Features {
-    gateway: GatewayTables,
+    pub gateway: GatewayTables,
     pub network: NetworkTables,
     image_replicas: ImageReplicas,
     volumes: Volumes,

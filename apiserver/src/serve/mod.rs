@@ -157,9 +157,11 @@ async fn start_server(config: Config, shutdown: Shutdown) -> Result<RunningServe
     let secure = ports.secure_address;
     components.start_loops(&config, event_queue, reporter.clone());
     components.start_controllers(secure.is_some());
-    controller_manager::start(runtime, Arc::clone(&components.outbound), config.controller_tasks);
 
     let features = Features::start(&components, &config, secure);
+    let outbound = Arc::clone(&components.outbound);
+    controller_manager::start(runtime, outbound, features.gateway.clone(), config.controller_tasks);
+
     let services = grpc::services(&components, &features, &config, reporter)?;
     components.start_pki(&config, features.network.virtual_ips.clone());
     components.start_scrubber(&config, embedded_store.as_ref());

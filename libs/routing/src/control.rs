@@ -36,13 +36,23 @@ pub enum GatewayQuery {
     },
     /// The response is a JSON list of all [`FailureStreak`](crate::traffic::FailureStreak)s.
     FailureStreaks,
+    /// The response is a JSON list of [`EndpointSamples`](crate::samples::EndpointSamples). It includes endpoints that
+    /// have recently left their backend.
+    Samples {
+        /// The names of the [`Backend`](crate::table::Backend)s.
+        backends: Vec<String>,
+        /// Older samples are left out.
+        max_age_ms: u64,
+        /// About how many samples the response may have. The endpoints share this equally.
+        limit: usize,
+    },
 }
 
 /// The newest requests for one Ingress.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct AccessLog {
-    /// Ordered by response start time.
+    /// Ordered by [`AccessLogEntry::time_ms`].
     pub entries: Vec<AccessLogEntry>,
     /// The cursor for the next query.
     pub cursor: String,
@@ -52,7 +62,7 @@ pub struct AccessLog {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct AccessLogEntry {
-    /// When the response started, in milliseconds since 1970.
+    /// When the response started or the gRPC call ended, in milliseconds since 1970.
     pub time_ms: u64,
     /// The node of the gateway. The API server fills it in.
     pub node: String,
@@ -66,6 +76,9 @@ pub struct AccessLogEntry {
     pub path: String,
     /// The status of the response.
     pub status: u16,
+    /// The `grpc-status` with which the endpoint has ended a gRPC call.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grpc_status: Option<u8>,
     /// The time from the request headers to the response headers, in microseconds.
     pub duration_us: u64,
     /// The endpoint that responded; empty if the gateway generated the response.

@@ -15,6 +15,7 @@
 //! | [`publishing`] | which routes a node offers to outside clients |
 //! | [`control`] | the queries that an agent sends to its gateway |
 //! | [`traffic`] | what a gateway reports about recent requests |
+//! | [`samples`] | the requests of each endpoint, by which rollouts are evaluated |
 //!
 //! During an upgrade, a gateway may be older than the API server, and it must not ignore an access rule that it does
 //! not know. The access rule types therefore reject unknown fields, and a gateway serves nothing for a row that it
@@ -31,6 +32,7 @@ pub mod path;
 pub mod pool;
 pub mod publishing;
 pub mod route;
+pub mod samples;
 pub mod table;
 pub mod traffic;
 

@@ -47,6 +47,9 @@ pub struct RequestCounts {
     /// Those with a 5xx status.
     #[serde(rename = "5xx")]
     pub server_errors: u64,
+    /// The gRPC calls with a lower HTTP status whose `grpc-status` is a server error.
+    #[serde(rename = "grpc", skip_serializing_if = "is_zero")]
+    pub grpc_errors: u64,
     /// Those whose client left before the response.
     #[serde(rename = "left")]
     pub abandoned: u64,
@@ -58,6 +61,10 @@ pub struct RequestCounts {
     pub max_latency_us: u64,
 }
 
+fn is_zero(count: &u64) -> bool {
+    *count == 0
+}
+
 impl RequestCounts {
     /// Includes the requests of `other`.
     #[inline]
@@ -65,6 +72,7 @@ impl RequestCounts {
         self.requests = self.requests.saturating_add(other.requests);
         self.client_errors = self.client_errors.saturating_add(other.client_errors);
         self.server_errors = self.server_errors.saturating_add(other.server_errors);
+        self.grpc_errors = self.grpc_errors.saturating_add(other.grpc_errors);
         self.abandoned = self.abandoned.saturating_add(other.abandoned);
         self.total_latency_us = self.total_latency_us.saturating_add(other.total_latency_us);
         self.max_latency_us = self.max_latency_us.max(other.max_latency_us);

@@ -24,13 +24,14 @@ use crate::{
     message::{
         cookies, cors, edits,
         forwarded::{self, ClientIdentity, REQUEST_ID},
-        hops,
+        grpc, hops,
         local_reply::LocalReply,
         malformed,
         target::{self, Target},
         variables::TemplateValues,
     },
     report::{
+        grpc_call::OpenGrpcCall,
         log_buffer::LogDetails,
         stats::{RequestOutcome, RequestRecord, Stats},
         streaks::{BackendCall, CallResult},
@@ -67,6 +68,7 @@ pub async fn handle(
         .and_then(|()| hops::check_framing(&head, client.framing_scanner.take()))
         .and_then(|()| Target::of(&head));
     let is_malformed = target.as_ref().is_err_and(|local_reply| !local_reply.status.is_success());
+    let mut grpc_call = None;
     let mut response = match target {
         Ok(ref target) => {
             let table = shared.table.get();
@@ -90,10 +92,13 @@ pub async fn handle(
                 stats: &shared.unrouted,
                 outcome: RequestOutcome::CLIENT_GONE,
                 call: None,
+                is_recorded_later: false,
                 details: table.settings.access_log.map(|_| Box::new(LogDetails::of(&head))),
             };
             let result = context.route(&mut head, body).await;
-            context.conclude(result)
+            let response = context.conclude(result);
+            grpc_call = context.open_grpc_call(&response);
+            response
         }
         Err(local_reply) => {
             let authority = target::authority_of(&head).ok();
@@ -115,7 +120,7 @@ pub async fn handle(
     }
 
     open.is_answered = true;
-    Ok(response.map(|content| ResponseBody { content, _open: open }))
+    Ok(response.map(|content| ResponseBody { content, grpc_call, _open: open }))
 }
 
 /// Refuses a large HTTP/2 request head. h2 could do that too, but the access log would not have the request.
@@ -152,24 +157,46 @@ struct RequestContext<'a> {
     stats: &'a Arc<Stats>,
     outcome: RequestOutcome,
     call: Option<BackendCall<'a>>,
+    /// Whether an [`OpenGrpcCall`] counts and logs the request.
+    is_recorded_later: bool,
     details: Option<Box<LogDetails>>,
 }
 
 impl Drop for RequestContext<'_> {
     fn drop(&mut self) {
-        let record = RequestRecord {
+        if self.is_recorded_later {
+            self.stats.record_streak(&self.record());
+        } else {
+            self.worker.shared.record(self.table, self.stats, &self.record(), self.details.as_deref());
+        }
+    }
+}
+
+impl<'a> RequestContext<'a> {
+    fn record(&self) -> RequestRecord<'_> {
+        RequestRecord {
             client: self.sender.address,
             texts: [self.method.as_str(), self.host, self.target.path()],
             id: self.id.to_str().unwrap_or_default(),
             outcome: self.outcome,
             duration: self.began.elapsed(),
             call: self.call.as_ref(),
-        };
-        self.worker.shared.record(self.table, self.stats, &record, self.details.as_deref());
+        }
     }
-}
 
-impl<'a> RequestContext<'a> {
+    /// Hands the record over to the response's body, if that will end with a gRPC status.
+    fn open_grpc_call(&mut self, response: &Response<BodyContent>) -> Option<Box<OpenGrpcCall>> {
+        self.outcome.grpc_status = grpc::status_of(response.headers());
+        if self.outcome.grpc_status.is_some() || !hops::is_grpc(response.headers()) {
+            return None;
+        }
+
+        let mut call = OpenGrpcCall::new(&self.worker.shared, self.stats, &self.record());
+        call.details = self.details.take();
+        self.is_recorded_later = true;
+        Some(Box::new(call))
+    }
+
     fn values(&self) -> TemplateValues<'_> {
         let id = self.id.to_str().unwrap_or_default();
         let origin = self.origin.as_ref().and_then(|origin| origin.to_str().ok()).unwrap_or_default();
@@ -441,6 +468,7 @@ impl<'a> RequestContext<'a> {
             pools: &self.worker.pools,
             backend: row,
             protocol,
+            client: self.sender.address,
             token: token.or(hashed),
             timeouts,
             stats: self.stats,

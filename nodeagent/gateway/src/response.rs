@@ -2,7 +2,7 @@
 
 use std::{
     pin::Pin,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use http_body::{Body, Frame, SizeHint};
 use crate::{
     client::OpenRequest,
     message::local_reply::LocalReply,
+    report::grpc_call::OpenGrpcCall,
     upstream::{BodyError, download::Download},
 };
 
@@ -58,6 +59,8 @@ pub fn from_local_reply(local_reply: LocalReply) -> Response<BodyContent> {
 pub struct ResponseBody {
     /// The source.
     pub content: BodyContent,
+    /// Set for a gRPC call whose status is still to come.
+    pub grpc_call: Option<Box<OpenGrpcCall>>,
     /// The request.
     pub _open: OpenRequest,
 }
@@ -70,7 +73,16 @@ impl Body for ResponseBody {
         match &mut self.content {
             BodyContent::Text(text) if text.is_empty() => Poll::Ready(None),
             BodyContent::Text(text) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(text))))),
-            BodyContent::Backend(download) => download.poll_frame(cx),
+            BodyContent::Backend(download) => {
+                let frame = ready!(download.poll_frame(cx));
+                if let Some(call) = &mut self.grpc_call
+                    && let Some(Ok(frame)) = &frame
+                    && let Some(trailers) = frame.trailers_ref()
+                {
+                    call.note_trailers(trailers);
+                }
+                Poll::Ready(frame)
+            }
         }
     }
 

@@ -27,6 +27,7 @@ use tokio::sync::Notify;
 use x509_parser::extensions::GeneralName;
 
 use crate::report::{
+    samples::BackendSamples,
     stats::{Registry, Stats},
     streaks::hash_of,
 };
@@ -165,6 +166,8 @@ pub struct Backend {
     pub endpoints: Vec<Endpoint>,
     /// Counts the requests for the round robin. All versions of the row share it.
     pub round_robin: Arc<AtomicUsize>,
+    /// Some recent requests of each endpoint.
+    pub samples: Arc<BackendSamples>,
     /// How to wake its workload. Set while that is scaled to zero.
     pub wake: Option<rows::Wake>,
     /// When the first request began to wait for the workload. The row is replaced once that has woken.
@@ -329,6 +332,8 @@ fn backend(row: Row, old: Option<&Backend>) -> Result<Backend, RowError> {
         Endpoint { address: *address, token }
     };
     let round_robin = old.map(|old| Arc::clone(&old.round_robin)).unwrap_or_default();
+    let samples = old.map(|old| Arc::clone(&old.samples)).unwrap_or_default();
+    samples.forget_former(&backend.endpoints);
     let endpoints = backend.endpoints.iter().map(endpoint).collect();
     Ok(Backend {
         id: hash_of(&backend.name),
@@ -337,6 +342,7 @@ fn backend(row: Row, old: Option<&Backend>) -> Result<Backend, RowError> {
         service_digest: backend.service_digest,
         endpoints,
         round_robin,
+        samples,
         wake: backend.wake,
         waking_since: OnceLock::new(),
         ignored: backend.ignored,

@@ -12,6 +12,7 @@ mod ignored;
 mod options;
 mod protocols;
 mod reports;
+mod samples;
 mod sites;
 mod support;
 mod timeouts;

@@ -80,7 +80,9 @@ impl Nodes {
         }
 
         match query.request.split_delay().1 {
-            NodeRequest::AdmitPod(_) | NodeRequest::Delayed(..) => panic!("a node got {query:?}"),
+            NodeRequest::AdmitPod(_) | NodeRequest::SampleRequests { .. } | NodeRequest::Delayed(..) => {
+                panic!("a node got {query:?}")
+            }
             NodeRequest::ConfirmPods(_) => Ok(NodeResponse::Confirmed),
             NodeRequest::ResolveImage(wanted) => self.resolve(node, wanted, view).map(NodeResponse::Image),
             NodeRequest::ProvideImage(wanted, pin) => {

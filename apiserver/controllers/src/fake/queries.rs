@@ -1,7 +1,10 @@
 //! Runs the plans' node queries as the controller manager does: a response arrives after the plan, triggers its task,
 //! and is forgotten when a plan omits the query.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use minipod_decisions::node_queries::{
     AdmittedPod, NodeQuery, NodeQueryErrorKind, NodeQueryResult, NodeRequest, NodeResponse, NodeResponses,
@@ -56,6 +59,7 @@ impl Cluster {
         let overridden = self.query_hook.as_mut().and_then(|hook| hook(&query));
         let outcome = overridden.unwrap_or_else(|| match query.request.split_delay().1 {
             NodeRequest::AdmitPod(set) => self.admit_pod(set),
+            NodeRequest::SampleRequests { .. } => Ok(NodeResponse::Requests(Arc::default())),
             _ => self.nodes.respond(&query, &self.objects),
         });
 

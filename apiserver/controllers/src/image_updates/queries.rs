@@ -129,7 +129,7 @@ impl<'a> ImageQueries<'a> {
             let error = match self.context.query_node(query, plan) {
                 None => return Ok(None),
                 Some(Ok(NodeResponse::Image(pin))) => return Ok(Some(pin.clone())),
-                Some(Ok(NodeResponse::Confirmed | NodeResponse::Admitted(_))) => continue,
+                Some(Ok(NodeResponse::Confirmed | NodeResponse::Admitted(_) | NodeResponse::Requests(_))) => continue,
                 Some(Err(error)) => error,
             };
 

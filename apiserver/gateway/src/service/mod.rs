@@ -3,6 +3,7 @@
 
 mod access_log;
 mod nodes;
+pub mod samples;
 mod traffic;
 
 use std::{collections::BTreeSet, sync::Arc};

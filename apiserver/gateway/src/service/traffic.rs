@@ -120,7 +120,7 @@ fn to_message(counts: &RequestCounts) -> TrafficMinute {
     TrafficMinute {
         requests: counts.requests,
         client_errors: counts.client_errors,
-        server_errors: counts.server_errors,
+        server_errors: counts.server_errors.saturating_add(counts.grpc_errors),
         total_latency_micros: counts.total_latency_us,
         max_latency_micros: counts.max_latency_us,
     }

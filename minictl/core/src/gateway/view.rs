@@ -37,8 +37,9 @@ pub fn access(entry: &AccessLogEntry) -> String {
     let client = entry.client.map(|address| address.to_string()).unwrap_or_default();
     let reason = if entry.reason.is_empty() { String::new() } else { format!(" {}", text::line(&entry.reason)) };
     let id = if entry.request_id.is_empty() { String::new() } else { format!(" id={}", word(&entry.request_id)) };
+    let grpc = entry.grpc_status.map(|status| format!(" grpc-status={status}")).unwrap_or_default();
     format!(
-        "{} {} {} {} {} {} {} {}.{}ms {}{reason}{id}\n",
+        "{} {} {} {} {} {} {} {}.{}ms {}{grpc}{reason}{id}\n",
         time.replace("000Z", "Z"),
         word(&entry.node),
         word(&client),
@@ -76,6 +77,7 @@ mod tests {
             host: "shop\u{1b}[2J".into(),
             path: "/a 200\n".into(),
             status: 503,
+            grpc_status: None,
             duration_us: 12_345,
             endpoint: String::new(),
             reason: "no pod".into(),
@@ -83,5 +85,8 @@ mod tests {
         };
         let want = "2027-01-15T08:00:00.120Z a 192.0.2.1 GET shop\\u{1b}[2J /a%20200\\n 503 12.3ms - no pod id=7\n";
         assert_eq!(access(&entry), want);
+
+        let call = AccessLogEntry { grpc_status: Some(13), reason: String::new(), ..entry };
+        assert!(access(&call).ends_with(" 12.3ms - grpc-status=13 id=7\n"));
     }
 }

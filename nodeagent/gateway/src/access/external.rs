@@ -50,6 +50,7 @@ impl AuthRequest<'_> {
             pools,
             backend: self.backend,
             protocol: auth.protocol,
+            client: self.values.sender.address,
             token: None,
             timeouts: Timeouts::new(pools.limits(), None, false),
             stats: self.stats,

@@ -172,7 +172,9 @@ impl Connection {
             Err(local_reply) => (&shared.unrouted, Err(local_reply)),
         };
         let outcome = match &result {
-            Ok((_, endpoint)) => RequestOutcome { status: 200, endpoint: Some(*endpoint), reason: "" },
+            Ok((_, endpoint)) => {
+                RequestOutcome { status: 200, grpc_status: None, endpoint: Some(*endpoint), reason: "" }
+            }
             Err(local_reply) => RequestOutcome::of(local_reply),
         };
         let record = RequestRecord {

@@ -6,6 +6,7 @@ pub mod cors;
 pub mod edits;
 pub mod forwarded;
 pub mod framing;
+pub mod grpc;
 pub mod hashes;
 pub mod hops;
 pub mod local_reply;

@@ -74,6 +74,9 @@ async fn handle_request(mut stream: UnixStream, sources: Arc<ControlState>) -> i
         }
         GatewayQuery::Traffic { prefix } => serde_json::to_vec(&traffic::report(shared, &prefix))?,
         GatewayQuery::FailureStreaks => serde_json::to_vec(&traffic::failure_streaks(shared))?,
+        GatewayQuery::Samples { backends, max_age_ms, limit } => {
+            serde_json::to_vec(&traffic::samples(shared, &backends, Duration::from_millis(max_age_ms), limit))?
+        }
         GatewayQuery::LogLines => shared.lines.take(),
         GatewayQuery::AccessLog { source, cursor } => {
             serde_json::to_vec(&shared.registry.access_log(&source, &cursor))?

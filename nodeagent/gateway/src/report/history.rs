@@ -29,7 +29,8 @@ pub fn minute_of(time: SystemTime) -> u64 {
 
 impl History {
     /// Counts a request.
-    pub fn record(&mut self, minute: u64, status: u16, duration_us: u64) {
+    pub fn record(&mut self, minute: u64, outcome: RequestOutcome, duration_us: u64) {
+        let status = outcome.status;
         // A client that has given up got no response at all.
         let is_abandoned = status == RequestOutcome::CLIENT_GONE.status;
         let is_client_error = (400..500).contains(&status) && !is_abandoned;
@@ -37,6 +38,7 @@ impl History {
             requests: 1,
             client_errors: is_client_error.into(),
             server_errors: (status >= 500).into(),
+            grpc_errors: outcome.is_grpc_error().into(),
             abandoned: is_abandoned.into(),
             total_latency_us: duration_us,
             max_latency_us: duration_us,
@@ -69,18 +71,23 @@ impl History {
 mod tests {
     use super::*;
 
+    fn status(status: u16) -> RequestOutcome {
+        RequestOutcome { status, ..RequestOutcome::CLIENT_GONE }
+    }
+
     #[test]
     fn the_history_keeps_one_hour_whatever_the_clock_does() {
         let mut history = History::default();
         for minute in 1_000..1_200 {
-            history.record(minute, 404, 10);
-            history.record(minute, 502, 30);
+            history.record(minute, status(404), 10);
+            history.record(minute, status(502), 30);
         }
 
         let want = RequestCounts {
             requests: 2,
             client_errors: 1,
             server_errors: 1,
+            grpc_errors: 0,
             abandoned: 0,
             total_latency_us: 40,
             max_latency_us: 30,
@@ -90,14 +97,14 @@ mod tests {
         assert_eq!(history.by_age(1_258), [(59, want)]);
         assert!(history.by_age(500).is_empty());
 
-        history.record(500, 200, 1);
+        history.record(500, status(200), 1);
         assert_eq!((history.minutes.len(), history.by_age(500).len()), (1, 1));
     }
 
     #[test]
     fn a_client_that_gives_up_counts_as_abandoned_and_not_as_an_error() {
         let mut history = History::default();
-        history.record(1, RequestOutcome::CLIENT_GONE.status, 10);
+        history.record(1, RequestOutcome::CLIENT_GONE, 10);
 
         let want = RequestCounts {
             requests: 1,

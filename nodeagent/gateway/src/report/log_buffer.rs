@@ -53,6 +53,8 @@ struct Line<'a> {
     time: String,
     client: IpAddr,
     status: u16,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    grpc_status: Option<u8>,
     method: &'a str,
     host: &'a str,
     path: &'a str,
@@ -71,8 +73,9 @@ impl Line<'_> {
     fn combined(&self, time: Timestamp) -> String {
         let field = |text: &str| utf8_percent_encode(if text.is_empty() { "-" } else { text }, IN_QUOTES).to_string();
         let endpoint = self.endpoint.map(|endpoint| endpoint.to_string()).unwrap_or_default();
+        let grpc = self.grpc_status.map(|status| format!(" grpc-status={status}")).unwrap_or_default();
         format!(
-            r#"{} - - [{}] "{}" {} {} "{}" {} "{}""#,
+            r#"{} - - [{}] "{}" {} {} "{}" {} "{}"{grpc}"#,
             self.client,
             time.strftime("%d/%b/%Y:%H:%M:%S +0000"),
             [self.method, self.path, &self.protocol].map(field).join(" "),
@@ -102,6 +105,7 @@ impl LogBuffer {
             time: format!("{time:.3}"),
             client: record.client,
             status: record.outcome.status,
+            grpc_status: record.outcome.grpc_status,
             method,
             host,
             path,

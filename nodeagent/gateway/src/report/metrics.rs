@@ -33,6 +33,9 @@ pub fn render(registry: &Registry, table: &Table, connections: usize, lost_lines
         let buckets = BOUNDS_US.into_iter().map(seconds).zip(cumulative(counters.by_duration));
         durations.buckets(labels, buckets, counters.requests, seconds(counters.sum_us));
     }
+    let help = "gRPC calls that have ended with a server error.";
+    page.counter("minipod_gateway_grpc_errors_total", help)
+        .each(&all, |counters| (counters.grpc_errors > 0).then_some(counters.grpc_errors));
     let help = "Attempts to reach an endpoint after a request's first.";
     page.counter("minipod_gateway_retries_total", help).always_shown().each(&all, |counters| Some(counters.retries));
     page.gauge("minipod_gateway_open_connections", "Open connections of clients.").only(connections as u64);

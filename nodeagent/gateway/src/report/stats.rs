@@ -20,7 +20,10 @@ use super::{
     history::{History, minute_of},
     streaks::{BackendCall, Streak, StreakKey, Streaks},
 };
-use crate::{message::local_reply::LocalReply, weak_map::WeakMap};
+use crate::{
+    message::{grpc, local_reply::LocalReply},
+    weak_map::WeakMap,
+};
 
 /// The upper bounds of the duration histogram's buckets, in microseconds.
 pub const BOUNDS_US: [u64; 10] =
@@ -64,6 +67,8 @@ pub struct Counters {
     pub sum_us: u64,
     /// All requests.
     pub requests: u64,
+    /// The gRPC calls that have ended with a server error.
+    pub grpc_errors: u64,
     /// The number of retries.
     pub retries: u64,
 }
@@ -82,6 +87,8 @@ struct State {
 pub struct RequestOutcome {
     /// The status of the response.
     pub status: u16,
+    /// The status with which the endpoint has ended a gRPC call.
+    pub grpc_status: Option<u8>,
     /// The endpoint that has responded.
     pub endpoint: Option<SocketAddr>,
     /// Why the gateway (this proxy) generated the response itself.
@@ -90,12 +97,26 @@ pub struct RequestOutcome {
 
 impl RequestOutcome {
     /// The outcome of a request whose client disconnected before the response. The status is nginx's 499.
-    pub const CLIENT_GONE: RequestOutcome =
-        RequestOutcome { status: 499, endpoint: None, reason: "the client has left before the response" };
+    pub const CLIENT_GONE: RequestOutcome = RequestOutcome {
+        status: 499,
+        grpc_status: None,
+        endpoint: None,
+        reason: "the client has left before the response",
+    };
 
     /// The outcome of a request that the gateway handled locally.
     pub fn of(local_reply: &LocalReply) -> RequestOutcome {
-        RequestOutcome { status: local_reply.status.as_u16(), endpoint: None, reason: local_reply.reason }
+        RequestOutcome {
+            status: local_reply.status.as_u16(),
+            grpc_status: None,
+            endpoint: None,
+            reason: local_reply.reason,
+        }
+    }
+
+    /// Whether only the gRPC status shows a server error.
+    pub fn is_grpc_error(&self) -> bool {
+        self.status < 500 && self.grpc_status.is_some_and(grpc::is_server_error)
     }
 }
 
@@ -153,6 +174,7 @@ impl Entry {
             path: texts.next().unwrap_or_default(),
             request_id: texts.next().unwrap_or_default(),
             status: self.outcome.status,
+            grpc_status: self.outcome.grpc_status,
             duration_us: self.duration_us,
             endpoint: self.outcome.endpoint.map(|endpoint| endpoint.to_string()).unwrap_or_default(),
             reason: self.outcome.reason.to_owned(),
@@ -260,6 +282,14 @@ impl Stats {
         }
     }
 
+    /// Updates only the failure streaks, for a request that is counted and logged later.
+    pub fn record_streak(&self, record: &RequestRecord<'_>) {
+        if let Some(call) = record.call {
+            let [_, _, path] = record.short_texts();
+            lock(&self.state).streaks.record(call, path, record.outcome.status, record.duration);
+        }
+    }
+
     /// Counts and logs a request.
     pub fn record(&self, record: &RequestRecord<'_>) {
         let &RequestRecord { client, outcome, duration, .. } = record;
@@ -275,7 +305,7 @@ impl Stats {
         let minute = minute_of(entry.time);
 
         let mut state = lock(&self.state);
-        state.history.record(minute, outcome.status, duration_us);
+        state.history.record(minute, outcome, duration_us);
         if let Some(call) = record.call {
             state.streaks.record(call, path, outcome.status, duration);
         }
@@ -283,6 +313,7 @@ impl Stats {
         let counters = &mut state.counters;
         counters.requests += 1;
         counters.by_class[usize::from(outcome.status / 100).clamp(1, 5) - 1] += 1;
+        counters.grpc_errors += u64::from(outcome.is_grpc_error());
         counters.sum_us = counters.sum_us.saturating_add(duration_us);
         if let Some(bucket) = BOUNDS_US.iter().position(|bound| duration_us <= *bound) {
             counters.by_duration[bucket] += 1;

@@ -4,10 +4,13 @@
 use std::{
     cmp::Reverse,
     collections::{HashMap, HashSet},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
-use minipod_routing::traffic::{FailureStreak, GatewayTraffic, MAX_REPORTED_ROUTES, RouteHistory, rule_name};
+use minipod_routing::{
+    samples::EndpointSamples,
+    traffic::{FailureStreak, GatewayTraffic, MAX_REPORTED_ROUTES, RouteHistory, rule_name},
+};
 
 use super::{history::minute_of, streaks::StreakKey};
 use crate::worker::Shared;
@@ -30,6 +33,17 @@ pub fn report(shared: &Shared, prefix: &str) -> GatewayTraffic {
     streaks.retain(|streak| streak.source.starts_with(prefix));
     streaks.truncate(MAX_REPORTED_ROUTES);
     GatewayTraffic { routes, streaks }
+}
+
+/// The sampled requests of these backends, about `limit` in all.
+pub fn samples(shared: &Shared, backends: &[String], max_age: Duration, limit: usize) -> Vec<EndpointSamples> {
+    let table = shared.table.get();
+    let now = Instant::now();
+    backends
+        .iter()
+        .filter_map(|name| table.backend(name))
+        .flat_map(|backend| backend.samples.report(max_age, limit / backends.len(), now))
+        .collect()
 }
 
 /// All failure streaks, the oldest first. Forgets those that no longer apply.

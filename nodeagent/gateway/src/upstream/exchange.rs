@@ -4,7 +4,7 @@ use std::{
     error::Error,
     future::poll_fn,
     io,
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     pin::pin,
     rc::Rc,
     sync::atomic::Ordering,
@@ -20,6 +20,7 @@ use http_body::Body;
 use hyper::{body::Incoming, client::conn::TrySendError};
 use minipod_routing::{
     route::{Forward, Protocol},
+    samples::SampleResult,
     traffic::FailureReason,
 };
 use tokio::{net::TcpStream, task::unconstrained, time::Instant};
@@ -34,7 +35,7 @@ use super::{
 use crate::{
     interim::InterimResponses,
     limits::Limits,
-    message::{hops, local_reply::LocalReply},
+    message::{grpc, hops, local_reply::LocalReply},
     report::stats::Stats,
     table::{Backend, Endpoint},
     timer::DeadlineTimer,
@@ -87,6 +88,8 @@ pub struct Exchange<'a> {
     pub backend: Option<&'a Backend>,
     /// The protocol of its endpoints.
     pub protocol: Protocol,
+    /// The client's address.
+    pub client: IpAddr,
     /// Identifies the preferred endpoint, for session affinity.
     pub token: Option<u64>,
     /// The timeouts.
@@ -140,6 +143,7 @@ impl Exchange<'_> {
                 self.stats.count_retry();
             }
 
+            let sample = backend.samples.begin(endpoint.address.ip(), self.client, std::time::Instant::now());
             let key = (endpoint.address, self.protocol);
             let pooled = if needs_new_connection { None } else { self.pools.take(key) };
             let is_new = pooled.is_none();
@@ -152,6 +156,9 @@ impl Exchange<'_> {
             let mut conn = match conn {
                 Ok(conn) => conn,
                 Err(error) => {
+                    if let Some(sample) = sample {
+                        sample.finish(SampleResult::Unreachable);
+                    }
                     failed.push(endpoint.address);
                     local_reply = not_connected(&error);
                     continue;
@@ -160,8 +167,17 @@ impl Exchange<'_> {
 
             let is_repeatable = self.upload.is_none() && self.method.is_idempotent();
             local_reply = NO_RESPONSE;
-            match self.attempt(&mut conn, endpoint.address).await {
-                Ok(response) => return Ok((self.finish(response, conn, endpoint, may_upgrade)?, endpoint)),
+            let result = self.attempt(&mut conn, endpoint.address).await;
+            if let Some(sample) = &sample {
+                sample.finish(sample_result(&result, is_new || !is_repeatable));
+            }
+
+            match result {
+                Ok(response) => {
+                    let mut response = self.finish(response, conn, endpoint, may_upgrade)?;
+                    response.body_mut().sample = sample;
+                    return Ok((response, endpoint));
+                }
                 Err(AttemptError::Final(local_reply)) => return Err(local_reply),
                 Err(AttemptError::Unprocessed) if self.upload.as_ref().is_none_or(Upload::can_replay) => {}
                 Err(AttemptError::Closed)
@@ -347,6 +363,22 @@ impl Exchange<'_> {
         let key = (endpoint.address, self.protocol);
         Ok(response
             .map(|body| Download::new(body, conn, Rc::clone(self.pools), key, self.upload.clone(), idle_timeout)))
+    }
+}
+
+/// What an attempt says about its endpoint. `is_closing_a_failure` is false where the endpoint may just have closed an
+/// idle connection, and the client does not notice.
+fn sample_result(result: &Result<Response<Incoming>, AttemptError>, is_closing_a_failure: bool) -> SampleResult {
+    match result {
+        // The client has used a method or a protocol version that the app lacks.
+        Ok(response) if matches!(response.status().as_u16(), 501 | 505) => SampleResult::Served,
+        Ok(response) if response.status().is_server_error() || grpc::has_server_error(response.headers()) => {
+            SampleResult::Failed
+        }
+        Ok(_) => SampleResult::Served,
+        Err(AttemptError::Final(local_reply)) if local_reply.failure.is_some() => SampleResult::Failed,
+        Err(AttemptError::Closed) if is_closing_a_failure => SampleResult::Failed,
+        Err(_) => SampleResult::Abandoned,
     }
 }
 

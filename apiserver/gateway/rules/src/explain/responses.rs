@@ -34,7 +34,7 @@ pub fn responses(facts: &ExplanationInputs, minutes: &[RequestCounts], mut strea
     let hour = sum(minutes);
     if let Some(mean_us) = hour.total_latency_us.checked_div(hour.requests) {
         let recent = sum(&minutes[minutes.len().saturating_sub(RECENT_MINUTES)..]);
-        let has_failures = recent.server_errors > 0 || recent.abandoned > 0;
+        let has_failures = recent.server_errors > 0 || recent.grpc_errors > 0 || recent.abandoned > 0;
         let verdict = if has_failures { StepResult::Warning } else { StepResult::Passes };
         let text = format!(
             "last {RECENT_MINUTES} minutes: {}. Last hour: {}, mean latency {} ms",
@@ -56,9 +56,10 @@ fn sum(minutes: &[RequestCounts]) -> RequestCounts {
 
 fn counts_text(counts: &RequestCounts) -> String {
     let noun = if counts.requests == 1 { "request" } else { "requests" };
-    let RequestCounts { requests, client_errors, server_errors, abandoned, .. } = *counts;
+    let RequestCounts { requests, client_errors, server_errors, grpc_errors, abandoned, .. } = *counts;
+    let grpc = if grpc_errors > 0 { format!(", {grpc_errors} got a gRPC server error") } else { String::new() };
     let unanswered = if abandoned > 0 { format!(", {abandoned} got no response") } else { String::new() };
-    format!("{requests} {noun} ({client_errors} got 4xx, {server_errors} got 5xx{unanswered})")
+    format!("{requests} {noun} ({client_errors} got 4xx, {server_errors} got 5xx{grpc}{unanswered})")
 }
 
 fn add_streak(facts: &ExplanationInputs, streak: &FailureStreak, steps: &mut Steps) {

@@ -76,6 +76,7 @@ pub(crate) fn wait(verdict: &GuardVerdict) -> Option<String> {
         RolloutWait::Acknowledgement { node } => {
             Some(format!("node {node} has yet to confirm that its pods are healthy"))
         }
+        RolloutWait::Requests => Some("the new pods' responses are being compared with the old pods'".to_owned()),
         RolloutWait::Unknown => None,
     }
 }
@@ -133,6 +134,7 @@ fn cause_words(kind: FailureKind) -> Option<&'static str> {
         FailureKind::Unschedulable => "a pod fits no node",
         FailureKind::AdmissionRejected => "admission has rejected an object",
         FailureKind::NodeUnreachable => "a node is unreachable",
+        FailureKind::WorseResponses => "requests fail or are slow",
         FailureKind::Unknown => return None,
     })
 }
