@@ -5,6 +5,7 @@ mod data;
 mod exits;
 mod first_hour;
 mod from_docker;
+mod gaps;
 mod images;
 mod judge;
 mod lifecycle;

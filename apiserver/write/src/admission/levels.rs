@@ -3,7 +3,7 @@
 
 use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_proto::Kind;
+use minipod_proto::{Kind, planned_gaps};
 use serde_json::Value as Json;
 
 use crate::{
@@ -13,8 +13,10 @@ use crate::{
 
 /// Everything that was added after the first level. `apiserver/tests/levels/schema.rs` checks that no kind or field is
 /// missing.
-pub const GATED_FEATURES: &[GatedFeature] =
-    &[GatedFeature { level: 2, feature: Feature::Field { definition: "NodeWarnings.blockedPorts", paths: &[] } }];
+pub const GATED_FEATURES: &[GatedFeature] = &[
+    GatedFeature { level: 2, feature: Feature::Field { definition: "NodeWarnings.blockedPorts", paths: &[] } },
+    GatedFeature { level: planned_gaps::LEVEL, feature: Feature::Annotation(planned_gaps::ANNOTATION) },
+];
 
 /// A row of [`GATED_FEATURES`].
 #[derive(Debug, Clone, Copy)]

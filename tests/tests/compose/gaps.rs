@@ -1,0 +1,134 @@
+//! Updates and restarts a service with a volume, a slow start and no healthcheck, while clients keep connecting.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use minipod_tests::cluster::Cluster;
+use minipod_tests::{wait, web};
+
+use crate::manual::shell::Shell;
+
+const HOST: &str = "app.localhost";
+const PUBLISHED_PORT: u16 = 8_080;
+const INTERVAL: Duration = Duration::from_millis(20);
+
+/// `app` first calls its own name, and would never listen if that had to wait. `client` calls it once `/tmp/go` exists.
+fn project(version: u32) -> String {
+    format!(
+        r#"name: gaps
+services:
+  app:
+    image: minipod.local/busybox
+    command: [sh, -c, 'trap exit TERM; timeout 20 wget -qO- http://app:81/ 2>&1 | grep -q refused || exit 1;
+      sleep 3; echo {version} >/data/index.html; httpd -f -p 80 -h /data & wait']
+    volumes: [data:/data]
+    ports: ["{PUBLISHED_PORT}:80"]
+    x-minipod: {{host: {HOST}, port: 80}}
+    deploy: {{update_config: {{monitor: 1s}}}}
+  client:
+    image: minipod.local/busybox
+    command: [sh, -c, 'until [ -e /tmp/go ]; do sleep 0.1; done;
+      while true; do wget -qO- http://app/ 2>&1; sleep 0.02; done']
+    stop_grace_period: 1s
+    deploy: {{update_config: {{monitor: 1s}}}}
+volumes: {{data: {{}}}}
+"#
+    )
+}
+
+/// The body of a successful response on a new connection.
+fn fetch(address: SocketAddr) -> io::Result<String> {
+    let mut stream = TcpStream::connect(address)?;
+    stream.set_read_timeout(Some(wait::WAIT_TIMEOUT))?;
+    stream.write_all(format!("GET / HTTP/1.0\r\nHost: {HOST}\r\n\r\n").as_bytes())?;
+
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    match response.split_once("\r\n\r\n") {
+        Some((head, body)) if head.contains(" 200 ") => Ok(body.trim_end().to_owned()),
+        _ => Err(io::Error::other(response)),
+    }
+}
+
+/// A client outside the cluster. It stops when the last other reference to its outcomes is dropped.
+struct Visitor {
+    /// The number of requests for each body or error.
+    outcomes: Arc<Mutex<BTreeMap<String, usize>>>,
+    thread: JoinHandle<()>,
+}
+
+impl Visitor {
+    fn start(address: SocketAddr) -> Visitor {
+        wait::blocking(&format!("the app at {address}"), || fetch(address).map_err(|error| error.to_string()));
+
+        let outcomes: Arc<Mutex<BTreeMap<String, usize>>> = Arc::default();
+        let shared = Arc::downgrade(&outcomes);
+        let thread = std::thread::spawn(move || {
+            while let Some(outcomes) = shared.upgrade() {
+                let outcome = fetch(address).unwrap_or_else(|error| error.to_string());
+                *outcomes.lock().expect("no panic").entry(outcome).or_default() += 1;
+                std::thread::sleep(INTERVAL);
+            }
+        });
+        Visitor { outcomes, thread }
+    }
+
+    fn outcomes(&self) -> BTreeMap<String, usize> {
+        self.outcomes.lock().expect("no panic").clone()
+    }
+}
+
+fn outcomes_of_pod(shell: &Shell) -> BTreeMap<String, usize> {
+    let mut outcomes = BTreeMap::new();
+    for line in shell.output_of("minictl logs -n gaps deployment/client").lines() {
+        *outcomes.entry(line.to_owned()).or_default() += 1;
+    }
+    outcomes
+}
+
+/// Waits for more responses of this version, and checks that no request has failed so far.
+fn assert_served(client: &str, version: &str, outcomes: impl Fn() -> BTreeMap<String, usize>) {
+    let before = outcomes().get(version).copied().unwrap_or(0);
+    wait::blocking(&format!("version {version} for {client}"), || {
+        let outcomes = outcomes();
+        assert!(outcomes.keys().all(|outcome| outcome == "1" || outcome == "2"), "{client}: {outcomes:#?}");
+        if outcomes.get(version).is_some_and(|count| *count > before) { Ok(()) } else { Err(format!("{outcomes:?}")) }
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_and_a_restart_of_a_service_with_a_volume_refuse_no_connection() {
+    let cluster = Cluster::start(&[("a", "1Gi")]).await;
+    let shell = Shell::new(&cluster);
+    let compose = |command: &str| shell.output_of(&format!("MINIPOD_ENGINE=none minictl compose {command} 2>&1"));
+    shell.save("compose.yaml", &project(1));
+    compose("up");
+
+    let node = web::node_ip(&cluster, 0);
+    let published = Visitor::start((node, PUBLISHED_PORT).into());
+    let gateway = Visitor::start((node, 80).into());
+    shell.output_of("minictl exec -n gaps deployment/client -- touch /tmp/go");
+    let assert_all_served = |version| {
+        assert_served("the published port", version, || published.outcomes());
+        assert_served("the gateway", version, || gateway.outcomes());
+        assert_served("the cluster IP", version, || outcomes_of_pod(&shell));
+    };
+    assert_all_served("1");
+
+    shell.save("compose.yaml", &project(2));
+    compose("up");
+    assert_all_served("2");
+
+    compose("restart app");
+    assert_all_served("2");
+
+    for Visitor { outcomes, thread } in [published, gateway] {
+        drop(outcomes);
+        thread.join().expect("no panic");
+    }
+    cluster.local.stop().expect("taken down");
+}
