@@ -10,6 +10,7 @@
 //! | `observe.rs`, `pod_stage.rs` | interprets the status of one pod |
 //! | `evaluation.rs` | evaluates all pods of a ReplicaSet together |
 //! | `acknowledgement.rs` | asks the nodes before an observation period ends |
+//! | `requests.rs`, `request_rule.rs` | compares the new and the old pods' requests at the gateways |
 //! | `queries.rs` | repeats requests to nodes |
 //! | `phases.rs` | decides the next phase |
 //! | `unstarted.rs` | proves that a failed revision has not touched the volumes |
@@ -27,6 +28,8 @@ mod pull_targets;
 mod queries;
 mod record;
 mod report;
+mod request_rule;
+mod requests;
 mod retries;
 #[cfg(test)]
 mod tests;

@@ -329,7 +329,8 @@ impl<'a> PhaseInputs<'a> {
             let ready = count(evaluation.ready());
             record.progress.proved = record.progress.proved.min(ready);
 
-            match evaluation.run(&mut record.progress, plan) {
+            let by_status = evaluation.run(&mut record.progress, plan);
+            match self.check_requests(by_status, &evaluation, record, plan) {
                 EvaluationResult::Failed(fault) => {
                     self.fail(fault, record);
                     return false;
@@ -385,7 +386,7 @@ impl<'a> PhaseInputs<'a> {
         record.progress.proved = record.progress.proved.min(ready);
         let is_full = ready > 0 && self.find(&name).is_some_and(|(set, _)| ready >= set.spec().replicas);
         match evaluation.run(&mut record.progress, plan) {
-            EvaluationResult::Passed if is_full => {
+            EvaluationResult::Passed if is_full && self.may_resume(&evaluation, record, plan) => {
                 let retries = record.verdict.retries;
                 record.verdict = RolloutRecord::begin(name, record.verdict.stable.clone(), self.context.now).verdict;
                 record.verdict.retries = retries;

@@ -63,6 +63,9 @@ pub(crate) struct RolloutProgress {
     /// Whether the cause of the failure can pass by itself.
     #[serde(skip_serializing_if = "is_default")]
     pub is_transient: bool,
+    /// Whether enough requests at the gateways have shown that the new pods work.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_served_well: bool,
     /// The delay that a registry has asked for.
     #[serde(skip_serializing_if = "is_default")]
     pub retry_after_s: u32,

@@ -49,6 +49,9 @@ impl GuardedRollout {
             Some(RolloutWait::Acknowledgement { node }) => {
                 format!("the pods of replica set {set} are observed until node {node} confirms their state")
             }
+            Some(RolloutWait::Requests) => {
+                format!("the pods of replica set {set} are observed until their responses allow a verdict")
+            }
             _ => format!("the pods of replica set {set} are observed"),
         }
     }

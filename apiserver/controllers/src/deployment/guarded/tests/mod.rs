@@ -7,6 +7,8 @@ mod exits;
 mod image_updates;
 mod interactions;
 mod pulls;
+mod request_rule;
+mod requests;
 mod retries;
 mod way_back;
 mod world;

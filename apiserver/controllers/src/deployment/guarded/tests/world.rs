@@ -1,7 +1,7 @@
 //! The test fixture for guarded rollouts (`release` in the API), which roll back automatically on failure: a cluster
 //! with one guarded Deployment, and simulated nodes on which the build that a pod gets determines its behaviour.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use minipod_api_types::{image_pins::without_digest, revision_record::is_superseded};
 use minipod_decisions::node_queries::NodeQueryErrorKind;
@@ -26,6 +26,7 @@ pub const CONFIG_MAP: &str = "kind: ConfigMap\nmetadata: {name: settings}\ndata:
 struct StartedPod {
     at: Time,
     image: LocalImage,
+    ip: Ipv4Addr,
     /// Whether it exits, although other pods of its build work.
     fails_alone: bool,
 }
@@ -187,7 +188,8 @@ impl World {
             if let Ok(image) = self.cluster.image_for(node, pod, container) {
                 let siblings = placed.iter().filter(|other| self.behaviour(other) == behaviour).count();
                 let fails_alone = behaviour == "good-but-the-third" && siblings == 2;
-                self.started.insert(pod.name().to_owned(), StartedPod { at: now, image, fails_alone });
+                let ip = Ipv4Addr::from(0x0a00_0001 + self.started.len() as u32);
+                self.started.insert(pod.name().to_owned(), StartedPod { at: now, image, ip, fails_alone });
             }
         }
 
@@ -196,6 +198,7 @@ impl World {
             Some(started) => {
                 let behaviour = if started.fails_alone { "exits".to_owned() } else { self.behaviour(pod) };
                 let mut status = status_of(&behaviour, pod, started.at, now);
+                status["podIP"] = started.ip.to_string().into();
                 if let Some(first) = status.pointer_mut("/containerStatuses/0") {
                     first["imageID"] = started.image.status_id(&container.image).into();
                 }

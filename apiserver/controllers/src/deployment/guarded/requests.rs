@@ -1,0 +1,191 @@
+//! Lets real requests take part in the verdict of a guarded rollout. While a step is observed, it polls the gateways for
+//! their samples, and assigns these to the new and the old pods. Nothing of the samples is stored.
+
+use std::{collections::HashMap, net::IpAddr};
+
+use minipod_api_types::Service;
+use minipod_decisions::node_queries::{NodeRequest, NodeResponse, SampledRequests};
+use minipod_proto::{
+    Kind, Resource,
+    guarded_rollouts::{FailureKind, RolloutWait},
+    v1::Pod,
+};
+
+use super::{
+    evaluation::{EvaluationResult, ReplicaSetEvaluation, RolloutFailure},
+    phases::PhaseInputs,
+    record::{RolloutRecord, timer_start},
+    request_rule::{MAX_AGE_MS, RequestEvidence, RequestVerdict},
+};
+use crate::{ClusterView, ControllerPlan, owner::count, pods};
+
+/// The time between two polls.
+const POLL_INTERVAL_S: u32 = 2;
+/// The same after a failure, which may last for days.
+const FAILED_POLL_INTERVAL_S: u32 = 10;
+/// Samples from before the step's pods have been ready for this long say nothing about them. It is the shortest
+/// observation period.
+const FIRST_POLL_S: u32 = 1;
+
+impl PhaseInputs<'_> {
+    /// Fails or prolongs a step that the pods' statuses alone would not.
+    pub(super) fn check_requests(
+        &self,
+        by_status: EvaluationResult,
+        evaluation: &ReplicaSetEvaluation,
+        record: &mut RolloutRecord,
+        plan: &mut ControllerPlan,
+    ) -> EvaluationResult {
+        let has_unverified_pod = count(evaluation.ready()) > record.progress.proved;
+        if !has_unverified_pod || matches!(by_status, EvaluationResult::Failed(_)) {
+            return by_status;
+        }
+
+        let old_pods = self.old_pods(record);
+        // The revision has served well, and no old pod could show that a later failure is its own.
+        if record.progress.has_served_well && old_pods.is_empty() {
+            return by_status;
+        }
+
+        let verdict = self.request_verdict(evaluation, &old_pods, record, plan);
+        record.progress.has_served_well |= verdict == RequestVerdict::Good;
+        match (verdict, by_status) {
+            (RequestVerdict::Worse(cause), _) => {
+                let newest = evaluation.ready().max_by_key(|seen| seen.since_ms);
+                EvaluationResult::Failed(RolloutFailure::new(FailureKind::WorseResponses, &cause, newest))
+            }
+            (RequestVerdict::Wait, EvaluationResult::Passed) => EvaluationResult::Open(Some(RolloutWait::Requests)),
+            (_, by_status) => by_status,
+        }
+    }
+
+    /// Whether the requests allow a failed rollout with healthy pods to resume. Silence does not refute bad responses.
+    pub(super) fn may_resume(
+        &self,
+        evaluation: &ReplicaSetEvaluation,
+        record: &RolloutRecord,
+        plan: &mut ControllerPlan,
+    ) -> bool {
+        match self.request_verdict(evaluation, &self.old_pods(record), record, plan) {
+            RequestVerdict::Good => true,
+            RequestVerdict::Inconclusive => record.verdict.cause_kind != Some(FailureKind::WorseResponses),
+            RequestVerdict::Wait | RequestVerdict::Worse(_) => false,
+        }
+    }
+
+    fn old_pods(&self, record: &RolloutRecord) -> PodAddresses {
+        let stable = self.find(&record.verdict.stable);
+        let owned = stable.map(|(set, _)| set.children(self.context.view, Kind::Pod)).unwrap_or_default();
+        PodAddresses::new(pods::pods(&owned).map(|(_, pod)| pod).filter(|pod| pods::is_active(pod)))
+    }
+
+    fn request_verdict(
+        &self,
+        evaluation: &ReplicaSetEvaluation,
+        old_pods: &PodAddresses,
+        record: &RolloutRecord,
+        plan: &mut ControllerPlan,
+    ) -> RequestVerdict {
+        let new_pods = PodAddresses::new(evaluation.pods.iter().map(|seen| seen.pod));
+        let Some(request) = self.sampling_request(evaluation, &new_pods, record) else {
+            return RequestVerdict::Inconclusive;
+        };
+
+        let interval_s = if record.verdict.phase.has_failed() { FAILED_POLL_INTERVAL_S } else { POLL_INTERVAL_S };
+        let outcome = self.context.poll_node(
+            "",
+            &request,
+            |polls, _| Some(if polls == 1 { FIRST_POLL_S } else { interval_s }),
+            plan,
+        );
+        let sampled = match outcome {
+            None => return RequestVerdict::Wait,
+            Some(Ok(NodeResponse::Requests(sampled))) if !sampled.endpoints.is_empty() => sampled,
+            Some(_) => return RequestVerdict::Inconclusive,
+        };
+
+        let ready_since = timer_start(record.progress.ready_since_ms, self.context);
+        let observed_ms = u64::try_from(sampled.taken_ms - ready_since.unix_ms()).unwrap_or(0);
+        if observed_ms < u64::from(FIRST_POLL_S) * 1000 {
+            return RequestVerdict::Wait;
+        }
+
+        let mut evidence = RequestEvidence {
+            new: Vec::new(),
+            old: Vec::new(),
+            has_old_pods: !old_pods.is_empty(),
+            observed_ms,
+            warm_up_ms: u64::from(self.settings.watch_s) * 1000,
+        };
+        assign_samples(sampled, &new_pods, old_pods, &mut evidence);
+        evidence.verdict()
+    }
+
+    /// `None` for a first rollout, and for pods without a Service.
+    fn sampling_request(
+        &self,
+        evaluation: &ReplicaSetEvaluation,
+        new_pods: &PodAddresses,
+        record: &RolloutRecord,
+    ) -> Option<NodeRequest> {
+        self.find(&record.verdict.stable)?;
+        let since_ms = new_pods.created_ms.values().min()?.saturating_sub_unsigned(MAX_AGE_MS);
+        let services = services_of(evaluation.ready().next()?.pod, self.context.view);
+
+        (!services.is_empty()).then_some(NodeRequest::SampleRequests { services, since_ms })
+    }
+}
+
+/// The IPs of some pods.
+struct PodAddresses {
+    /// When each pod was created. Its IP may have belonged to another pod before.
+    created_ms: HashMap<IpAddr, i64>,
+}
+
+impl PodAddresses {
+    fn new<'p>(pods: impl Iterator<Item = &'p Pod>) -> PodAddresses {
+        let addresses =
+            pods.filter_map(|pod| Some((pod.status().pod_ip.parse().ok()?, pod.meta().creation_timestamp?.unix_ms())));
+        PodAddresses { created_ms: addresses.collect() }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.created_ms.is_empty()
+    }
+
+    fn has(&self, address: IpAddr, time_ms: i64) -> bool {
+        self.created_ms.get(&address).is_some_and(|created_ms| *created_ms <= time_ms)
+    }
+}
+
+/// Once the old pods are gone, their IPs are unknown, so all other endpoints of the Services count as theirs.
+fn assign_samples(
+    sampled: &SampledRequests,
+    new_pods: &PodAddresses,
+    old_pods: &PodAddresses,
+    evidence: &mut RequestEvidence,
+) {
+    for endpoint in &sampled.endpoints {
+        for sample in &endpoint.samples {
+            let time_ms = sampled.taken_ms.saturating_sub_unsigned(sample.age_ms);
+            if new_pods.has(endpoint.address, time_ms) {
+                evidence.new.push(*sample);
+            } else if old_pods.is_empty() || old_pods.has(endpoint.address, time_ms) {
+                evidence.old.push(*sample);
+            }
+        }
+    }
+
+    evidence.new.sort_by_key(|sample| sample.age_ms);
+    evidence.old.sort_by_key(|sample| sample.age_ms);
+}
+
+/// The keys of the Services that select a pod.
+fn services_of(pod: &Pod, view: &dyn ClusterView) -> Vec<String> {
+    let mut services = view.list(Kind::Service, &pod.meta().namespace);
+    services.retain(|service| {
+        let selector = service.decoded().parsed::<Service>().and_then(|service| service.pod_selector());
+        selector.is_some_and(|selector| selector.matches(&pod.meta().labels))
+    });
+    services.iter().map(|service| service.key()).collect()
+}
