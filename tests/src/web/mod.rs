@@ -79,6 +79,7 @@ spec:
         ("GatewayClass", "gatewayclasses", "Cluster"),
         ("Gateway", "gateways", "Namespaced"),
         ("HTTPRoute", "httproutes", "Namespaced"),
+        ("GRPCRoute", "grpcroutes", "Namespaced"),
     ];
     kinds.map(definition).join("---\n")
 }

@@ -12,6 +12,7 @@ mod commands;
 mod continuity;
 mod entry_points;
 mod gateway_api;
+mod guarded_rollouts;
 mod hung_daemons;
 mod on_the_node;
 mod virtual_ips;
