@@ -84,6 +84,8 @@ pub struct Client {
     pub slot: Cell<Option<RequestSlot>>,
     /// The upstream connection of an upgrade.
     pub tunnel: Cell<Option<Tunnel>>,
+    /// Set by [`Client::check_presence`] for the code that has the socket.
+    pub needs_presence_check: Cell<bool>,
     open_requests: Cell<usize>,
     has_had_request: Cell<bool>,
     /// The number of cancelled requests in the current window, and when that window began.
@@ -111,6 +113,7 @@ impl Client {
             malformed: RefCell::default(),
             slot: Cell::default(),
             tunnel: Cell::default(),
+            needs_presence_check: Cell::default(),
             open_requests: Cell::default(),
             has_had_request: Cell::default(),
             resets: Cell::new((0, now)),
@@ -122,6 +125,13 @@ impl Client {
         let client =
             Client::new(self.local, origin.client, EntryPoint { port: self.port.clone(), is_tls: self.is_tls });
         Client { is_https: self.is_tls || origin.port == HTTPS_PORT, ..client }
+    }
+
+    /// Lets the connection cancel a request that has waited, if its client has left. hyper does not notice that behind
+    /// an unread body. It flushes the socket whenever the request yields, and the socket then makes the check.
+    pub async fn check_presence(&self) {
+        self.needs_presence_check.set(true);
+        tokio::task::yield_now().await;
     }
 
     /// Whether a request is in flight.

@@ -13,7 +13,7 @@
 //! | `request` | the request pipeline |
 //! | `lookup` | finds the route for a request, and the listener for a TLS connection |
 //! | `access` | source ranges, rate and concurrency limits, basic and external authentication |
-//! | `upstream` | load balancing, connection pools, retries, and waking a backend that is scaled to zero |
+//! | `upstream` | load balancing, connection pools, retries, and waiting for a backend that is asleep or between two pods |
 //! | `message` | pure functions on hosts, paths and headers |
 //! | `response`, `interim` | response bodies, locally generated responses, and 1xx responses |
 //! | `worker` | per-thread and shared state |

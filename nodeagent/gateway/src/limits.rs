@@ -49,6 +49,8 @@ pub struct Limits {
     /// How long a request that must not wake an idle workload (see `upstream::ignored`) waits for the routing table to
     /// confirm that the pods which refuse it are frozen.
     pub sleep_confirmation: Duration,
+    /// The maximum number of requests that wait for the next pod of one backend.
+    pub gap_requests: usize,
     /// How long the gateway keeps serving open connections during shutdown.
     pub drain: Duration,
     /// Replaces `idle` during the drain. A request in this time gets its response with `Connection: close`.
@@ -77,6 +79,7 @@ impl Default for Limits {
             stream_idle: Duration::from_secs(3_600),
             backend_idle: Duration::from_millis(1_500),
             sleep_confirmation: Duration::from_secs(5),
+            gap_requests: 2_048,
             drain: Duration::from_secs(600),
             drain_idle: Duration::from_secs(10),
         }

@@ -41,6 +41,7 @@ use crate::{
     upstream::{
         balancing,
         exchange::{Exchange, MAX_TIMEOUT_MS, Timeouts},
+        gap::GapRequest,
         ignored,
         request_body::RequestBody,
         upload::Upload,
@@ -367,6 +368,16 @@ impl<'a> RequestContext<'a> {
         Ok(response)
     }
 
+    /// Waits while a backend is between two pods or, with `may_wake`, asleep. Returns the routing table after a wait.
+    async fn wait_for_pod(&self, backend: &str, may_wake: bool) -> Result<Option<Arc<Table>>, LocalReply> {
+        let shared = &self.worker.shared;
+        let request = GapRequest { backend, client: self.client, sender: self.sender.address };
+        match shared.wait_in_gap(request, self.table).await? {
+            None if may_wake => wake::wait_until_awake(&shared.table, self.table, backend).await,
+            after_gap => Ok(after_gap),
+        }
+    }
+
     /// Checks basic authentication, and calls the auth server. Returns that server's cookies if it made the decision.
     async fn authenticate(
         &mut self,
@@ -387,7 +398,7 @@ impl<'a> RequestContext<'a> {
         }
 
         let Some(auth) = &route.guards.external else { return challenge.map_or(Ok(None), Err) };
-        let woken = wake::wait_until_awake(&shared.table, self.table, &auth.backend).await;
+        let woken = self.wait_for_pod(&auth.backend, true).await;
         if woken.is_err() {
             let result = CallResult::Failed(FailureReason::AuthServerFailed);
             self.call = self.table.backend(&auth.backend).map(|row| BackendCall::new(counted, row, self.began, result));
@@ -446,7 +457,7 @@ impl<'a> RequestContext<'a> {
         if let Some(row) = row.filter(|row| row.wake.is_some() && !is_ignored) {
             self.call = Some(BackendCall::new(found.counted, row, self.began, wake::begin_waiting(row, self.began)));
         }
-        let woken = if is_ignored { None } else { wake::wait_until_awake(&shared.table, self.table, backend).await? };
+        let woken = self.wait_for_pod(backend, !is_ignored).await?;
         let timeouts = Timeouts::new(&shared.limits, Some(forward), hops::is_grpc(&head.headers));
         let protocol = match forward.protocol {
             // Only HTTP/1.1 has upgrades. Servers with both gRPC and WebSocket speak both versions at one port.

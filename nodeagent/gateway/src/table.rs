@@ -170,6 +170,8 @@ pub struct Backend {
     pub samples: Arc<BackendSamples>,
     /// How to wake its workload. Set while that is scaled to zero.
     pub wake: Option<rows::Wake>,
+    /// Set while requests wait for its next pod.
+    pub gap: Option<rows::Gap>,
     /// When the first request began to wait for the workload. The row is replaced once that has woken.
     pub waking_since: OnceLock<Instant>,
     /// The requests that do not keep its workload from counting as idle.
@@ -344,6 +346,7 @@ fn backend(row: Row, old: Option<&Backend>) -> Result<Backend, RowError> {
         round_robin,
         samples,
         wake: backend.wake,
+        gap: backend.gap,
         waking_since: OnceLock::new(),
         ignored: backend.ignored,
     })

@@ -72,6 +72,7 @@ pub fn run(config: Config, ready: impl FnOnce(), shutdown: impl Future<Output = 
         registry,
         buckets: Default::default(),
         slots: Default::default(),
+        gaps: Default::default(),
         lines: Default::default(),
         passwords: Default::default(),
         tracer: config.tracer,

@@ -29,7 +29,10 @@ use crate::{
     },
     table::{CurrentTable, Table},
     tls,
-    upstream::pool::Pools,
+    upstream::{
+        gap::{GapQueue, GapRequest},
+        pool::Pools,
+    },
 };
 
 /// Creates the span of a request that has a route. It gets the headers for the backend, and the key of the Ingress or
@@ -53,6 +56,8 @@ pub struct Shared {
     pub buckets: RateLimiter,
     /// The state of all concurrency limits.
     pub slots: ConcurrencyLimiter,
+    /// The requests that wait for a backend's next pod.
+    pub gaps: GapQueue,
     /// The buffered lines for the access log file.
     pub lines: LogBuffer,
     /// The unused bytes of [`Limits::h2_spare_bytes`].
@@ -66,6 +71,11 @@ pub struct Shared {
 }
 
 impl Shared {
+    /// See [`GapQueue::wait`].
+    pub async fn wait_in_gap(&self, request: GapRequest<'_>, table: &Table) -> Result<Option<Arc<Table>>, LocalReply> {
+        self.gaps.wait(request, table, &self.table, &self.limits).await
+    }
+
     /// Counts a request against its route's rate and concurrency limits, or rejects it.
     pub fn admit(&self, route: &Route, client: IpAddr) -> Result<Option<RequestSlot>, LocalReply> {
         if let Some(rate) = &route.guards.rate {

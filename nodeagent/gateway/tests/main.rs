@@ -4,6 +4,7 @@ mod bad_input;
 mod balancers;
 mod changes;
 mod endpoints;
+mod gaps;
 mod gateways;
 mod guards;
 mod headers;

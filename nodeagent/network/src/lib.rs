@@ -105,7 +105,7 @@ pub use policies::{Isolation, KnownPolicies, PolicyPlan, PolicyRules, StaleConne
 pub use ports::{PortMapping, Protocol};
 pub use reachability::Reachability;
 pub use routes::{NodeRoute, Tunnel};
-pub use services::{ServiceChanges, ServiceExclusions, ServiceHealth, ServiceRules, WaitingPort, WaitingPorts};
+pub use services::{Gap, ServiceChanges, ServiceExclusions, ServiceHealth, ServiceRules, WaitingPort, WaitingPorts};
 pub use uplink::source_without_vpn;
 
 #[cfg(test)]

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use minipod_nodeagent_dns::{RulesReader, RulesWriter};
 use minipod_proto::ipv6_egress::Ipv6Egress;
-use minipod_proto::v1::{NetworkRules, PublishingLabels, RefusedPort, ReservedAddresses, ServiceRoute};
+use minipod_proto::v1::service_route::Gap;
+use minipod_proto::v1::{NetworkRules, ObjectMeta, PublishingLabels, RefusedPort, ReservedAddresses, ServiceRoute};
 use minipod_scrub::{Area, Pass, ScrubError, ScrubTarget};
 use tokio::sync::Notify;
 
@@ -46,6 +47,10 @@ struct ServiceCache {
     changes: ServiceChanges,
     /// The Services as currently loaded into nftables. On a busy machine they are seconds behind `services`.
     loaded: BTreeMap<String, Arc<ServiceRoute>>,
+    /// The keys of the `services` that are in a planned gap.
+    in_gap: BTreeSet<String>,
+    /// For each Service, whether the pod that has left it last on this node had a listening socket.
+    had_listener: BTreeMap<String, bool>,
 }
 
 impl ServiceCache {
@@ -67,7 +72,8 @@ impl ServiceCache {
         let services = self.services.values().chain(self.loaded.values());
         services.filter(|service| service.cluster_ip != "None").filter(move |service| {
             let found = service.endpoints.binary_search_by(|endpoint| endpoint.ip.as_str().cmp(ip));
-            found.is_ok_and(|at| include_terminating || !service.endpoints[at].is_ending)
+            let takes_connections = |at: usize| !service.endpoints[at].is_ending && service.planned_gap.is_none();
+            found.is_ok_and(|at| include_terminating || takes_connections(at))
         })
     }
 
@@ -79,11 +85,19 @@ impl ServiceCache {
         }
         for key in removed {
             self.services.remove(&key);
+            self.in_gap.remove(&key);
+            self.had_listener.remove(&key);
             self.changes.insert(key, None);
         }
 
         for service in message.services {
             if self.services.get(&service.key).is_none_or(|known| **known != service) {
+                if service.planned_gap.is_some() {
+                    self.in_gap.insert(service.key.clone());
+                } else {
+                    self.in_gap.remove(&service.key);
+                }
+
                 let service = Arc::new(service);
                 self.services.insert(service.key.clone(), Arc::clone(&service));
                 self.changes.insert(service.key.clone(), Some(service));
@@ -224,7 +238,7 @@ impl NodeServices {
     }
 
     /// Whether this address is a Service endpoint, or still is one in the nftables rules. With `include_terminating`,
-    /// terminating endpoints count too.
+    /// terminating endpoints and those of a Service in a planned gap count too.
     #[must_use]
     pub fn is_endpoint(&self, ip: &str, include_terminating: bool) -> bool {
         lock(&self.known).as_ref().is_some_and(|known| known.is_endpoint(ip, include_terminating))
@@ -255,6 +269,42 @@ impl NodeServices {
             .filter_map(|key| known.as_ref()?.services.get(key))
             .flat_map(|service| &service.endpoints)
             .any(|endpoint| !endpoint.is_ending && matches(&endpoint.ip))
+    }
+
+    /// Whether one of these Services is in a planned gap.
+    #[must_use]
+    pub fn has_gap(&self, keys: &[String]) -> bool {
+        lock(&self.known).as_ref().is_some_and(|known| keys.iter().any(|key| known.in_gap.contains(key)))
+    }
+
+    /// The Services that select this pod, and are in a planned gap.
+    #[must_use]
+    pub fn waiting_for(&self, pod: &ObjectMeta) -> Vec<Arc<ServiceRoute>> {
+        let selects = |gap: &Gap| gap.selector.iter().all(|(key, value)| pod.labels.get(key) == Some(value));
+        let known = lock(&self.known);
+        known
+            .iter()
+            .flat_map(|known| known.in_gap.iter().filter_map(|key| known.services.get(key)))
+            .filter(|service| service.key.split_once('/').is_some_and(|(namespace, _)| namespace == pod.namespace))
+            .filter(|service| service.planned_gap.as_ref().is_some_and(selects))
+            .cloned()
+            .collect()
+    }
+
+    /// Records whether a pod that leaves these Services has a listening socket.
+    pub fn record_listener(&self, keys: Vec<String>, has_listener: bool) {
+        let Some(known) = &mut *lock(&self.known) else { return };
+        for key in keys {
+            if known.services.contains_key(&key) {
+                known.had_listener.insert(key, has_listener);
+            }
+        }
+    }
+
+    /// Whether the Service's previous pod had a listening socket. `None` if this agent has not seen one leave.
+    #[must_use]
+    pub fn had_listener(&self, key: &str) -> Option<bool> {
+        lock(&self.known).as_ref()?.had_listener.get(key).copied()
     }
 
     /// Whether a Service still routes to one of these ports of an address, as far as this node knows.

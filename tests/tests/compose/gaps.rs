@@ -16,14 +16,16 @@ const HOST: &str = "app.localhost";
 const PUBLISHED_PORT: u16 = 8_080;
 const INTERVAL: Duration = Duration::from_millis(20);
 
-/// `app` first calls its own name, and would never listen if that had to wait. `client` calls it once `/tmp/go` exists.
+/// From version 2, `app` first calls its own name, and would never listen if that had to wait. `client` begins to call
+/// it once `/tmp/go` exists.
 fn project(version: u32) -> String {
     format!(
         r#"name: gaps
 services:
   app:
     image: minipod.local/busybox
-    command: [sh, -c, 'trap exit TERM; timeout 20 wget -qO- http://app:81/ 2>&1 | grep -q refused || exit 1;
+    command: [sh, -c, 'trap exit TERM;
+      [ {version} = 1 ] || timeout 20 wget -qO- http://app:81/ 2>&1 | grep -q refused || exit 1;
       sleep 3; echo {version} >/data/index.html; httpd -f -p 80 -h /data & wait']
     volumes: [data:/data]
     ports: ["{PUBLISHED_PORT}:80"]

@@ -1,9 +1,10 @@
 //! The EndpointSlice controller: lists the addresses behind a Service in EndpointSlices, from which the nodes get their
-//! routes. Also writes the status of a Service (`status.rs`).
+//! routes. Also writes the status of a Service (`status.rs`), and marks the planned gaps between its pods (`gaps`).
 //!
 //! The addresses come from the pods that the Service selects. They also go into an Endpoints object, for older clients.
 //! A Service without a selector takes its addresses from an Endpoints object that the user writes.
 
+mod gaps;
 mod hints;
 mod slices;
 mod status;
@@ -24,6 +25,7 @@ use minipod_proto::{
 };
 use serde_json::json;
 
+use self::slices::SliceAnnotations;
 use crate::{
     ControllerPlan, PlanContext,
     owner::StoredDocument,
@@ -91,7 +93,14 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
             let is_asleep =
                 || ignored::is_asleep(&stopping, &selected) && !sleep::denies_gateways(&service.typed, context.view);
             let ignored = ignored.map(|sleep| ServiceSleep { is_asleep: is_asleep(), ..sleep });
-            slices::write(&service, &service, groups, wake_timeout_s, ignored, context, &mut plan);
+
+            // Connections to a workload that scales to zero wait in any case.
+            let is_served = groups.values().flat_map(|group| &group.endpoints).any(Endpoint::is_ready);
+            let may_have_gap = !is_served && wake_timeout_s.is_none();
+            let gap = if may_have_gap { gaps::next(&service, &selected, context, &mut plan) } else { None };
+
+            let annotations = SliceAnnotations { wake_timeout_s, ignored, gap };
+            slices::write(&service, &service, groups, &annotations, context, &mut plan);
             if let Some(stored) = &stored {
                 slices::delete(stored, context, &mut plan);
             }
@@ -100,7 +109,9 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
             slices::delete(&service, context, &mut plan);
             let Some(stored) = stored.filter(|stored| !stored.is_terminating()) else { return plan };
             match subsets::read(&stored).filter(|_| has_endpoints) {
-                Some(groups) => slices::write(&service, &stored, groups, None, None, context, &mut plan),
+                Some(groups) => {
+                    slices::write(&service, &stored, groups, &SliceAnnotations::default(), context, &mut plan)
+                }
                 None => slices::delete(&stored, context, &mut plan),
             }
         }

@@ -8,7 +8,9 @@ use minipod_api_types::{AddressType, Endpoint, EndpointPort, EndpointSlice};
 use minipod_apiserver_network_rules::services::SERVICE_NAME;
 use minipod_proto::{
     Kind,
-    sleep::{WAKE_TIMEOUT, wake_timeout_of},
+    annotation_record::AnnotationRecord,
+    planned_gaps::{self, PlannedGap},
+    sleep::WAKE_TIMEOUT,
     sleep_ignore::{OF_SLICE, ServiceSleep},
     v1::ObjectMeta,
 };
@@ -40,7 +42,7 @@ fn manager(owner: &StoredDocument) -> &'static str {
 }
 
 /// The slices that this controller has created for an owner.
-fn stored(owner: &StoredDocument, context: &PlanContext) -> Vec<StoredDocument> {
+pub(super) fn stored(owner: &StoredDocument, context: &PlanContext) -> Vec<StoredDocument> {
     let mut stored = owner.children(context.view, Kind::EndpointSlice);
     stored.retain(|slice| slice.meta().labels.get(MANAGED_BY).is_some_and(|its| its == manager(owner)));
     stored.into_iter().filter_map(StoredDocument::of).filter(|slice| !slice.is_terminating()).collect()
@@ -65,15 +67,34 @@ impl Slice {
     }
 }
 
+/// What all slices of a Service tell nodes and gateways (the built-in ingress proxies), besides the endpoints.
+#[derive(Default)]
+pub(super) struct SliceAnnotations {
+    /// While there is no endpoint, connections wake a workload that is scaled to zero, and wait for this long.
+    pub wake_timeout_s: Option<u32>,
+    /// The requests that do not count as activity for sleep.
+    pub ignored: Option<ServiceSleep>,
+    /// Connections wait for the next ready pod.
+    pub gap: Option<PlannedGap>,
+}
+
+impl SliceAnnotations {
+    /// Each key, with its value if the annotation is set.
+    fn entries(&self) -> [(&'static str, Option<String>); 3] {
+        [
+            (WAKE_TIMEOUT, self.wake_timeout_s.map(|seconds| format!("{seconds}s"))),
+            (OF_SLICE, self.ignored.as_ref().map(|ignored| json!(ignored).to_string())),
+            (planned_gaps::ANNOTATION, self.gap.as_ref().map(PlannedGap::to_annotation)),
+        ]
+    }
+}
+
 /// Makes the slices of `owner` have exactly these endpoints. The owner is the Service, or its Endpoints object.
-/// `wake_timeout_s` tells nodes and gateways (the built-in ingress proxies) to hold connections while there is no
-/// endpoint. `ignored` tells gateways which requests do not count as activity for sleep (scale to zero).
 pub(super) fn write(
     service: &StoredService,
     owner: &StoredDocument,
     groups: Groups,
-    wake_timeout_s: Option<u32>,
-    ignored: Option<ServiceSleep>,
+    annotations: &SliceAnnotations,
     context: &PlanContext,
     plan: &mut ControllerPlan,
 ) {
@@ -108,21 +129,19 @@ pub(super) fn write(
 
     let mut labels = labels(service);
     labels.extend([(SERVICE_NAME.into(), service.name().into()), (MANAGED_BY.into(), manager(owner).into())]);
-    let waits = MetadataChange::Annotate(WAKE_TIMEOUT, wake_timeout_s.map(|seconds| format!("{seconds}s")));
-    let ignored = ignored.map(|ignored| json!(ignored).to_string());
+    let annotations = annotations.entries();
     for Slice { stored, ports, endpoints } in wanted {
         let content = json!(EndpointSlice { address_type: AddressType::IPv4, ports, endpoints, ..Default::default() });
         let labels = labels.clone();
         let slice_of = |mut meta: ObjectMeta, content| {
-            waits.apply(&mut meta);
-            MetadataChange::Annotate(OF_SLICE, ignored.clone()).apply(&mut meta);
+            for (key, value) in annotations.clone() {
+                MetadataChange::Annotate(key, value).apply(&mut meta);
+            }
             document(Kind::EndpointSlice, meta, content)
         };
 
         let has_meta = |meta: &ObjectMeta| {
-            meta.labels == labels
-                && wake_timeout_of(meta) == wake_timeout_s
-                && meta.annotations.get(OF_SLICE) == ignored.as_ref()
+            meta.labels == labels && annotations.iter().all(|(key, value)| meta.annotations.get(*key) == value.as_ref())
         };
 
         match stored.or_else(|| unused.pop()) {

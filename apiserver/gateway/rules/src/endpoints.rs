@@ -6,14 +6,15 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::{DefaultHasher, Hash, Hasher},
-    net::{Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
 };
 
 use ipnet::Ipv4Net;
 use minipod_api_types::{ServiceBackendPort, ServicePort};
+use minipod_proto::planned_gaps::MAX_WAIT;
 use minipod_routing::{
     HTTP_PORT, HTTPS_PORT, NAMESPACE, SETTINGS, path,
-    table::{Backend, IgnoredTraffic, Range, Wake},
+    table::{Backend, Gap, IgnoredTraffic, Range, Wake},
 };
 
 use crate::{
@@ -166,6 +167,7 @@ impl ServiceEndpoints<'_> {
                 let (endpoints, note) = self.endpoints(backend, &port.name, holder);
                 let number = u16::try_from(port.port).unwrap_or(0);
                 row.wake = self.wake(number).filter(|_| endpoints.is_empty());
+                row.gap = self.gap();
                 row.service_digest = self.digest(port);
                 row.ignored = self.ignored(number).map(Box::new);
                 row.endpoints = endpoints;
@@ -181,6 +183,12 @@ impl ServiceEndpoints<'_> {
     fn wake(&self, port: u16) -> Option<Wake> {
         let timeout_s = self.slices.iter().filter_map(|slice| slice.wake_timeout_s).max()?;
         Some(Wake { address: SocketAddr::new(self.service?.spec.cluster_ip.parse().ok()?, port), timeout_s })
+    }
+
+    fn gap(&self) -> Option<Gap> {
+        let record = self.slices.iter().find_map(|slice| slice.gap.as_ref())?;
+        let exempt_clients = record.exempt_clients.iter().copied().map(IpAddr::V4).collect();
+        Some(Gap { exempt_clients, timeout_ms: MAX_WAIT.as_secs() * 1_000 })
     }
 
     /// See [`Backend::service_digest`].

@@ -10,6 +10,7 @@ use minipod_api_types::{
 use minipod_proto::{
     Kind,
     annotation_record::{AnnotationRecord, RecordError},
+    planned_gaps::PlannedGap,
     sleep,
     sleep_ignore::ServiceSleep,
     v1::{Object, Secret, object},
@@ -144,6 +145,8 @@ pub struct BackendSlice {
     /// From the annotation that lists the requests that do not count as activity, and so do not keep an idle workload
     /// from being paused or scaled to zero.
     pub sleep: Option<Result<ServiceSleep, RecordError>>,
+    /// From the annotation that is set between two ready pods. With an unreadable one, no request waits.
+    pub gap: Option<PlannedGap>,
 }
 
 impl BackendSlice {
@@ -153,7 +156,8 @@ impl BackendSlice {
         let meta = object.meta();
         let content = ParsedContent::of(object).into_checked(meta).ok()?;
         let wake_timeout_s = sleep::wake_timeout_of(meta);
-        Some(BackendSlice { content, wake_timeout_s, sleep: ServiceSleep::read(meta).transpose() })
+        let gap = PlannedGap::read(meta).unwrap_or_default();
+        Some(BackendSlice { content, wake_timeout_s, sleep: ServiceSleep::read(meta).transpose(), gap })
     }
 
     /// The endpoints' port number for the TCP port with this name.

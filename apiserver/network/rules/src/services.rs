@@ -3,19 +3,21 @@
 use std::{collections::BTreeMap, mem::take};
 
 use minipod_api_types::{
-    AddressType, ClusterView, Endpoint, EndpointHints, EndpointSlice, IpMode, Service, ServicePort, ServiceType,
-    SessionAffinity, SharedObject, TrafficPolicy, service_traffic,
+    AddressType, ClusterView, Endpoint, EndpointHints, EndpointSlice, IntOrString, IpMode, Protocol, Service,
+    ServicePort, ServiceSpec, ServiceType, SessionAffinity, SharedObject, TrafficPolicy, service_traffic,
 };
 use minipod_decisions::exposure::{self, ExposedAt, Exposure};
 use minipod_proto::{
     Kind,
+    annotation_record::AnnotationRecord,
     network_names::{ALL_PORTS, ALSO_AT_LOOPBACK, PROJECT_LABEL},
+    planned_gaps::PlannedGap,
     publishing,
     selector::LabelSelector,
     sleep,
     v1::{
         ServiceRoute,
-        service_route::{self, LimitedBalancer, Preference, RestrictedPorts},
+        service_route::{self, Gap, LimitedBalancer, Preference, RestrictedPorts},
     },
 };
 
@@ -99,6 +101,7 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Opti
         is_stopped,
         is_also_at_loopback: is_enabled(ALSO_AT_LOOPBACK),
         short_names: short_names::of_service(service.meta(), view),
+        planned_gap: planned_gap(spec, slices),
         ..ServiceRoute::default()
     };
 
@@ -149,6 +152,25 @@ fn restrict(exposure: &Exposure, route: &mut ServiceRoute) {
     };
     let address = publication.address.map(|address| address.to_string()).unwrap_or_default();
     route.restricted_ports = Some(RestrictedPorts { nodes, address, ..ports });
+}
+
+/// With an unreadable record, no connection waits.
+fn planned_gap(spec: &ServiceSpec, slices: &[SharedObject]) -> Option<Gap> {
+    let record = slices.iter().find_map(|slice| PlannedGap::read(slice.meta()).ok()?)?;
+    let mut gap = Gap {
+        exempt_clients: record.exempt_clients.iter().map(ToString::to_string).collect(),
+        selector: spec.selected_labels()?.clone(),
+        ..Gap::default()
+    };
+
+    for port in spec.ports.iter().filter(|port| port.protocol == Protocol::TCP) {
+        match &port.target_port {
+            Some(IntOrString::Int(target)) => gap.target_ports.push(number(*target)),
+            Some(IntOrString::String(name)) => gap.target_port_names.push(name.clone()),
+            None => {}
+        }
+    }
+    Some(gap)
 }
 
 fn endpoint_count(slices: &[SharedObject]) -> usize {

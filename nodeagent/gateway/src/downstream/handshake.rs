@@ -28,7 +28,7 @@ use crate::{
     socket::Tunnel,
     table::{CountedRoute, Table},
     tls,
-    upstream::{balancing, ignored, stream, wake},
+    upstream::{balancing, gap::GapRequest, ignored, stream, wake},
 };
 
 impl Connection {
@@ -138,6 +138,10 @@ impl Connection {
         };
 
         let name = &forward.backend;
+        let request = GapRequest { backend: name, client: &self.client, sender: self.client.peer };
+        let after_gap = shared.wait_in_gap(request, table).await?;
+        let table = after_gap.as_deref().unwrap_or(table);
+
         if ignored::is_ignored(table.backend(name), self.client.peer, "")
             && let Some((stream, endpoint)) = ignored::connect(&shared.table, name, false, &shared.limits).await?
         {

@@ -170,6 +170,10 @@ impl AsyncWrite for MonitoredSocket {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.client.needs_presence_check.take() && self.socket.is_closed_by_peer() {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
+
         // hyper flushes only when it has written all of its own bytes, so this cannot interleave with an earlier
         // response.
         if let MonitoredSocket { protocol: ProtocolState::Http1 { interim, .. }, unsent, .. } = &mut *self {

@@ -4,6 +4,7 @@ pub mod balancing;
 pub mod connection;
 pub mod download;
 pub mod exchange;
+pub mod gap;
 pub mod ignored;
 pub mod pool;
 pub mod request_body;

@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 
+use minipod_proto::planned_gaps;
 use minipod_proto::publishing::Labels;
 use minipod_proto::v1::{RefusedPort, ServiceRoute};
 
@@ -12,7 +13,7 @@ pub(super) use super::grants::Frontend;
 use super::grants::{PortGrants, PortRefusal, PortRequest, RefusalCause, RequestKind};
 use super::machine::{Machine, PortHolder};
 use super::published::{self, PublishedPorts};
-use super::targets::{self, Affinity, NodeLocation, ServiceHealth, Target};
+use super::targets::{self, Affinity, Gap, NodeLocation, ServiceHealth, Target};
 use crate::Protocol;
 use crate::shadowed::ShadowedNodes;
 
@@ -25,15 +26,30 @@ const MAX_REFUSALS: usize = 1_000;
 /// The new state of each Service that has changed, by key; `None`: the Service was deleted.
 pub type ServiceChanges = BTreeMap<String, Option<Arc<ServiceRoute>>>;
 
-/// A Service port at which new connections are queued until a workload that is scaled to zero has a backend again.
+/// A Service port at which new connections are queued until the Service has a ready pod again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WaitingPort {
     /// The Service's key.
     pub service: Arc<str>,
-    /// The Service's own port, also for a node port.
+    /// The Service's own port, also for a node port. 0 for a cluster IP that forwards all ports.
     pub port: u32,
     /// How long a connection may wait.
     pub timeout: Duration,
+    /// `None`: the workload is scaled to zero, and a connection has to wake it.
+    pub gap: Option<Gap>,
+}
+
+impl WaitingPort {
+    /// `None` unless new TCP connections to this port of the Service wait.
+    fn of(route: &ServiceRoute, port: u32) -> Option<WaitingPort> {
+        let gap = Gap::of(route);
+        let timeout = match gap {
+            Some(_) => planned_gaps::MAX_WAIT,
+            None if targets::holds_connections(route) => Duration::from_secs(route.wake_timeout_seconds.into()),
+            None => return None,
+        };
+        Some(WaitingPort { service: route.key.as_str().into(), port, timeout, gap })
+    }
 }
 
 /// The frontends at which new connections wait.
@@ -41,11 +57,15 @@ pub struct WaitingPort {
 pub struct WaitingPorts(BTreeMap<Frontend, WaitingPort>);
 
 impl WaitingPorts {
-    /// Looks up the port for a queued TCP connection.
+    /// Looks up the port for a queued TCP connection. `None` if the connection does not have to wait.
     #[must_use]
-    pub fn get(&self, to: SocketAddrV4) -> Option<&WaitingPort> {
+    pub fn get(&self, (from, to): (SocketAddrV4, SocketAddrV4)) -> Option<&WaitingPort> {
         let exact = Frontend { address: Some(*to.ip()), protocol: Protocol::Tcp, port: to.port() };
-        self.0.get(&exact).or_else(|| self.0.get(&exact.at(None)))
+        let frontends = [exact, Frontend::all_ports(*to.ip()), exact.at(None)];
+        let port = frontends.iter().find_map(|frontend| self.0.get(frontend))?;
+
+        let is_exempt = port.gap.as_ref().is_some_and(|gap| gap.exempt_clients.contains(from.ip()));
+        (!is_exempt).then_some(port)
     }
 }
 
@@ -107,8 +127,8 @@ pub(super) struct Routing {
     parts: BTreeMap<String, Part>,
     all: Frontends,
     waiting: Arc<WaitingPorts>,
-    /// The Services whose connections wait while they have no backend.
-    wakeable: BTreeSet<String>,
+    /// The Services that are in a planned gap, or whose connections wait whenever they have no backend.
+    queueing: BTreeSet<String>,
     /// The `healthCheckNodePort` of each Service that has one, and the reply there.
     health: BTreeMap<String, (u16, ServiceHealth)>,
 }
@@ -182,7 +202,7 @@ impl Routing {
 
     /// Whether connections wait at a frontend, or may do so after the next change of endpoints.
     pub fn needs_queue(&self) -> bool {
-        !self.wakeable.is_empty()
+        !self.queueing.is_empty()
     }
 
     /// Whether this was an address of the node at the last scan.
@@ -292,7 +312,7 @@ impl Routing {
             removed.cluster_ips.insert(ip);
         }
 
-        self.wakeable.remove(key);
+        self.queueing.remove(key);
         self.health.remove(key);
         for frontend in part.frontends {
             if self.waiting.0.contains_key(&frontend) {
@@ -309,7 +329,9 @@ impl Routing {
             return;
         }
 
-        self.wakeable.extend((route.wake_timeout_seconds > 0).then(|| key.clone()));
+        if route.wake_timeout_seconds > 0 || route.planned_gap.is_some() {
+            self.queueing.insert(key.clone());
+        }
         if let Ok(port @ 1..) = u16::try_from(PublishedPorts::of(route, &self.here.labels).health_port) {
             self.health.insert(key.clone(), (port, ServiceHealth::of(route, &self.here.node)));
         }
@@ -325,13 +347,13 @@ impl Routing {
 
         for (frontend, index, is_local, published_as) in internal.chain(external) {
             let backends = targets::backends(route, index, &self.here, is_local);
-            if backends.is_empty() {
-                if !targets::holds_connections(route) || frontend.protocol != Protocol::Tcp {
-                    continue;
-                }
-                let timeout = Duration::from_secs(route.wake_timeout_seconds.into());
-                let port = WaitingPort { service: key.as_str().into(), port: route.ports[index].port, timeout };
+            let is_tcp = frontend.protocol == Protocol::Tcp;
+            let waiting = if is_tcp { WaitingPort::of(route, route.ports[index].port) } else { None };
+            let gap = waiting.as_ref().and_then(|port| port.gap.clone());
+            if let Some(port) = waiting {
                 Arc::make_mut(&mut self.waiting).0.insert(frontend, port);
+            } else if backends.is_empty() {
+                continue;
             }
 
             let affinity = Affinity::of(route).filter(|_| !backends.is_empty());
@@ -340,16 +362,18 @@ impl Routing {
                 Some(RequestKind::NodePort) if is_screened => targets::clients_at_node_port(route),
                 _ => targets::clients(route, frontend, &self.machine),
             };
-            targets.insert(frontend, Target { backends, affinity, clients, is_screened });
+            targets.insert(frontend, Target { backends, affinity, clients, is_screened, gap });
         }
 
         if route.forwards_all_ports && is_first {
             let backends = targets::backends_of_all_ports(route, &self.here);
-            if !backends.is_empty() {
-                targets.insert(
-                    Frontend::all_ports(*cluster_ip),
-                    Target { backends, affinity: None, clients: None, is_screened: false },
-                );
+            let frontend = Frontend::all_ports(*cluster_ip);
+            let gap = Gap::of(route);
+            if gap.is_some() {
+                Arc::make_mut(&mut self.waiting).0.extend(WaitingPort::of(route, 0).map(|port| (frontend, port)));
+            }
+            if gap.is_some() || !backends.is_empty() {
+                targets.insert(frontend, Target { backends, affinity: None, clients: None, is_screened: false, gap });
             }
         }
 

@@ -46,7 +46,7 @@ use minipod_proto::publishing::{Labels, POLICY_LABEL};
 use minipod_proto::v1::RefusedPort;
 use restarts::RecentListeners;
 use table::Table;
-pub use targets::ServiceHealth;
+pub use targets::{Gap, ServiceHealth};
 
 use crate::network::delete_connections;
 use crate::ports::HostPortPolicy;
@@ -186,12 +186,12 @@ impl ServiceRules {
     fn add_queue_rule(&self, table: &str) {
         // A client retransmits a dropped packet, so its connection attempt survives an agent restart.
         if let Err(error) = queue_rule::insert(table, &self.bridge, WithoutAgent::Drop) {
-            tracing::warn!(%error, "this node refuses connections to stopped workloads, and does not wake them");
+            tracing::warn!(%error, "no connection on this node waits for a new pod, or wakes a stopped workload");
             let _ = firewall::nft(&format!("flush chain ip {table} {}\n", queue_rule::CHAIN));
         }
     }
 
-    /// The frontends at which new connections wait for a workload to scale up from zero, as of the last successful
+    /// The frontends at which new connections wait for a ready pod, as of the last successful
     /// [`ServiceRules::apply`]. `None` if the node has no Service whose connections may wait.
     #[must_use]
     pub fn waiting_ports(&self) -> Option<Arc<WaitingPorts>> {

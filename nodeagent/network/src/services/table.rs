@@ -4,8 +4,8 @@
 //! The first packet of a connection costs two lookups, however many Services there are. The map `*_chains` leads from
 //! its frontend to the chain for the frontend's number of backends. That chain picks a random index, and a map
 //! `*_backends_*` leads from the frontend and this index to the backend. So a Service update changes only map elements.
-//! A frontend that accepts only some clients has a [`Gate`] between the two lookups. With session affinity, an
-//! [`AffinityChain`] comes before the second lookup, and usually picks the backend instead.
+//! A frontend that accepts only some clients, or is in a planned gap, has [`Gate`]s between the two lookups. With
+//! session affinity, an [`AffinityChain`] comes before the second lookup, and usually picks the backend instead.
 //!
 //! A cluster IP that forwards all ports is one more frontend, whose key is only the address.
 //!
@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use super::affinity::{AffinityChain, AffinityParts, digest_name};
 use super::frontends::{Delta, Frontend, Frontends};
-use super::targets::Target;
+use super::targets::{Gap, Target};
 use super::{NetworkLayout, loopback, removal};
 use crate::encryption::boundary::{OUTSIDER_MARK, OUTSIDER_PRIORITY};
 use crate::sleep::queue_rule::CHAIN;
@@ -139,18 +139,28 @@ enum GateAction {
     Admit { clients: Option<Arc<[Cidr]>>, is_screened: bool },
     /// Prepares a connection to 127.0.0.1 for leaving the machine, see [`loopback`].
     LeaveLoopback,
+    /// Queues new TCP connections. The other packets go to the backends, or are refused if there are none.
+    Wait { gap: Gap, has_backends: bool },
 }
 
 impl Gate {
-    fn of(frontend: &Frontend, target: &Target) -> Option<Gate> {
-        let action = match target {
-            _ if frontend.is_loopback() => GateAction::LeaveLoopback,
-            Target { clients: None, is_screened: false, .. } => return None,
+    /// The gates of a frontend, beginning with the last one that a packet passes.
+    fn all(frontend: &Frontend, target: &Target) -> Vec<Gate> {
+        let wait = target.gap.clone().map(|gap| GateAction::Wait { gap, has_backends: !target.backends.is_empty() });
+        let entry = match target {
+            _ if frontend.is_loopback() => Some(GateAction::LeaveLoopback),
+            Target { clients: None, is_screened: false, .. } => None,
             Target { clients, is_screened, .. } => {
-                GateAction::Admit { clients: clients.clone(), is_screened: *is_screened }
+                Some(GateAction::Admit { clients: clients.clone(), is_screened: *is_screened })
             }
         };
-        Some(Gate { action, next: choosing_chain(frontend, target) })
+
+        let mut gates: Vec<Gate> = Vec::new();
+        for action in wait.into_iter().chain(entry) {
+            let next = gates.last().map_or_else(|| choosing_chain(frontend, target), Gate::chain);
+            gates.push(Gate { action, next });
+        }
+        gates
     }
 
     fn rules(&self, layout: &NetworkLayout) -> String {
@@ -164,6 +174,13 @@ impl Gate {
                 }
             }
             GateAction::LeaveLoopback => loopback::first_packet(layout.pods.gateway(), &self.next),
+            GateAction::Wait { gap, has_backends } => {
+                let wait = match firewall::set_of(gap.exempt_clients.iter()) {
+                    Some(exempt) => format!("ip saddr != {exempt} jump asleep"),
+                    None => "jump asleep".to_owned(),
+                };
+                if *has_backends { format!("{wait}; goto {}", self.next) } else { wait }
+            }
         }
     }
 
@@ -172,6 +189,7 @@ impl Gate {
         let action = match &self.action {
             GateAction::Admit { clients, is_screened } => format!("{clients:?} {is_screened}"),
             GateAction::LeaveLoopback => "loopback".to_owned(),
+            GateAction::Wait { gap, .. } => format!("wait {:?}", gap.exempt_clients),
         };
         digest_name("gate", &(action + &self.next))
     }
@@ -273,7 +291,7 @@ fn elements_of(frontend: &Frontend, target: Option<&Target>) -> BTreeSet<Element
         },
     });
 
-    let first = Gate::of(frontend, target).map_or_else(|| choosing_chain(frontend, target), |gate| gate.chain());
+    let first = Gate::all(frontend, target).last().map_or_else(|| choosing_chain(frontend, target), Gate::chain);
     let chain =
         Element { map: format!("{}_chains", group.family.name()), key: key.clone(), value: format!("goto {first}") };
     backends.chain([chain]).collect()
@@ -403,7 +421,7 @@ impl Table {
     fn add_gates(&mut self, frontends: &Frontends) -> String {
         let name = self.layout.table();
         let mut commands = String::new();
-        for gate in frontends.targets.iter().filter_map(|(frontend, target)| Gate::of(frontend, target)) {
+        for gate in frontends.targets.iter().flat_map(|(frontend, target)| Gate::all(frontend, target)) {
             if !self.gates.contains_key(&gate) {
                 let _ = writeln!(
                     commands,
@@ -421,7 +439,9 @@ impl Table {
     fn remove_gates(&mut self, frontends: &Frontends) -> String {
         let name = self.layout.table();
         let mut commands = String::new();
-        for gate in frontends.targets.iter().filter_map(|(frontend, target)| Gate::of(frontend, target)) {
+        for gate in
+            frontends.targets.iter().flat_map(|(frontend, target)| Gate::all(frontend, target).into_iter().rev())
+        {
             let Some(uses) = self.gates.get_mut(&gate) else { continue };
             *uses -= 1;
             if *uses == 0 {
@@ -473,9 +493,10 @@ impl Table {
 /// Chain `outsiders`: blocks access to cluster IPs for packets that an encrypted node has marked as coming from outside
 /// the cluster.
 ///
-/// Chain `asleep`: the first packet of a connection to a workload that is scaled to zero waits in the agent's queue,
-/// and then passes `frontends` again. The same lookup finds either a backend or the queue, so no connection falls
-/// between the two. Until the agent has put the queue's rule before the `drop`, clients retransmit their packet.
+/// Chain `asleep`: the first packet of a connection to a workload that is scaled to zero, or in a planned gap, waits in
+/// the agent's queue, and then passes `frontends` again. The same lookup finds either a backend or the queue, so no
+/// connection falls between the two. Until the agent has put the queue's rule before the `drop`, clients retransmit
+/// their packet.
 fn rules(layout: &NetworkLayout) -> String {
     let name = layout.table();
     let NetworkLayout { bridge, pods, cluster, screens_clients } = layout;
@@ -577,7 +598,7 @@ mod tests {
     use std::process::Command;
     use std::time::Duration;
 
-    use minipod_proto::v1::ServiceRoute;
+    use minipod_proto::v1::{ServiceRoute, service_route};
     use nix::sched::{CloneFlags, unshare};
 
     use super::super::frontends::Routing;
@@ -628,6 +649,7 @@ mod tests {
                 affinity: None,
                 clients: None,
                 is_screened: false,
+                gap: None,
             };
             let map = Group::of(&frontend, &target).map();
             let all =
@@ -654,6 +676,50 @@ mod tests {
             let listener = TcpListener::bind("192.0.2.2:80").expect("a port");
             let stream = TcpStream::connect("192.0.2.2:80").expect("a connection");
             assert_eq!(listener.accept().expect("a client").1, stream.local_addr().expect("an address"));
+        });
+    }
+
+    /// No agent reads the queue here, so a connection that waits times out.
+    #[test]
+    fn in_a_gap_all_but_the_exempt_clients_wait() {
+        in_own_network(|layout| {
+            for arguments in ["link set lo up", "address add 10.43.0.9/32 dev lo", "address add 10.42.0.1/24 dev lo"] {
+                assert!(Command::new("ip").args(arguments.split(' ')).status().expect("install iproute2").success());
+            }
+            let _backend = TcpListener::bind("10.42.0.2:8").expect("a port");
+            let mut routing = Routing::new("a");
+            let mut old = None;
+
+            let own_address = "10.43.0.9";
+            for (exempt, has_endpoint, expected) in [
+                (None, true, None),
+                (Some("10.42.0.7"), true, Some(ErrorKind::TimedOut)),
+                (Some(own_address), true, None),
+                (Some(own_address), false, Some(ErrorKind::ConnectionRefused)),
+                (Some(""), false, Some(ErrorKind::TimedOut)),
+                (None, false, Some(ErrorKind::ConnectionRefused)),
+            ] {
+                let route = ServiceRoute {
+                    endpoints: Vec::from_iter(has_endpoint.then(|| endpoint("10.42.0.2", "a"))),
+                    planned_gap: exempt
+                        .map(|client| service_route::Gap { exempt_clients: vec![client.into()], ..Default::default() }),
+                    forwards_all_ports: true,
+                    ..service("s 80 30001", 9)
+                };
+                let delta = routing.change(changes([route]), Some(machine("")));
+                let (mut table, commands) = Table::after(old, &layout, routing.frontends(), &delta);
+                table.load(&commands).expect(&commands);
+                old = Some(table);
+
+                let waits = expected == Some(ErrorKind::TimedOut);
+                let limit = if waits { Duration::from_millis(100) } else { Duration::from_secs(60) };
+                for port in [80, 30_001, 8] {
+                    let to = SocketAddrV4::new(own_address.parse().expect("an address"), port);
+                    let outcome = TcpStream::connect_timeout(&to.into(), limit).err().map(|error| error.kind());
+                    assert_eq!(outcome, expected, "{exempt:?} {has_endpoint} {port}");
+                    assert_eq!(routing.waiting().get((to, to)).is_some(), waits, "{exempt:?} {has_endpoint} {port}");
+                }
+            }
         });
     }
 

@@ -38,7 +38,7 @@ impl NodeLocation {
 /// Where new connections to a frontend (a Service address and port) go.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Target {
-    /// Sorted. If empty, new connections are queued until the workload has scaled up from zero.
+    /// Sorted. Empty only while new connections are queued: for a workload that is scaled to zero, or in a `gap`.
     pub backends: Vec<SocketAddrV4>,
     /// `None`: each connection gets a random backend.
     pub affinity: Option<Affinity>,
@@ -46,6 +46,22 @@ pub(super) struct Target {
     pub clients: Option<Arc<[Cidr]>>,
     /// Whether the host firewall decides about outside clients, see [`crate::screening`].
     pub is_screened: bool,
+    /// Set while new TCP connections are queued instead of going to the backends.
+    pub gap: Option<Gap>,
+}
+
+/// A [planned gap](minipod_proto::planned_gaps) between two ready pods of a Service.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Gap {
+    /// The clients whose connections do not wait.
+    pub exempt_clients: Arc<[Ipv4Addr]>,
+}
+
+impl Gap {
+    pub(super) fn of(service: &ServiceRoute) -> Option<Gap> {
+        let clients = &service.planned_gap.as_ref()?.exempt_clients;
+        Some(Gap { exempt_clients: clients.iter().filter_map(|client| client.parse().ok()).collect() })
+    }
 }
 
 /// Session affinity: a client keeps its backend.

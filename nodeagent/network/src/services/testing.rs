@@ -120,6 +120,9 @@ pub fn random_changes(rng: &mut fastrand::Rng) -> ServiceChanges {
         if let Some(address) = ["", "127.0.0.1", "192.0.2.1"].get(rng.usize(..9)) {
             route = restricted(route, "", address);
         }
+        if let Some(client) = ["", "10.42.0.1"].get(rng.usize(..6)) {
+            route.planned_gap.get_or_insert_default().exempt_clients = vec![(*client).to_owned()];
+        }
         all.insert(key, (rng.u8(..5) > 0).then(|| Arc::new(route)));
     }
 

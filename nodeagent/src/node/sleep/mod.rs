@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `pods.rs` | when a pod on this node is idle |
 //! | `ignored.rs` | which addresses and ports do not count as activity |
-//! | `waiting.rs` | what happens to a connection to a Service without a backend |
+//! | `waiting.rs` | what happens to a connection to a Service without a backend, also in a planned gap |
 //!
 //! The `packet-queue` thread reads the held packets from an NFQUEUE. It starts only once a pod or a Service needs it.
 
@@ -156,7 +156,7 @@ impl NodeSleep {
         let effects = lock(&self.waiting).end_change(ports.unwrap_or_default(), Instant::now());
         self.perform(effects);
         if needs_queue && let Err(error) = self.open_queue() {
-            tracing::warn!(%error, "connections on this node do not wake stopped workloads");
+            tracing::warn!(%error, "connections on this node neither wait for new pods nor wake stopped workloads");
         }
     }
 

@@ -1,5 +1,6 @@
-//! Tracks the connections that wait for a workload that is scaled to zero. The kernel holds the first packet of each in
-//! an NFQUEUE, while the node asks the API server to wake the workload. This module does no I/O.
+//! Tracks the connections that wait for a ready pod. The kernel holds the first packet of each in an NFQUEUE. For a
+//! workload that is scaled to zero, the node meanwhile asks the API server to wake it. In a planned gap, the pod is
+//! already on its way. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -106,8 +107,8 @@ impl WaitingConnections {
         self.is_changing = false;
         let mut moved = Vec::new();
         for (service, queue) in &mut self.queues {
-            let has_moved = |to| self.ports.get(to).is_none_or(|port| port.service != *service);
-            moved.extend(queue.held.extract_if(.., |(_, to), _| has_moved(*to)).map(|(_, held)| held));
+            let has_moved = |flow| self.ports.get(flow).is_none_or(|port| port.service != *service);
+            moved.extend(queue.held.extract_if(.., |flow, _| has_moved(*flow)).map(|(_, held)| held));
             // The workload may stop again before the next tick.
             queue.sent_wakes.retain(|_, sent| sent.denial.is_some() || !queue.held.is_empty());
         }
@@ -135,8 +136,8 @@ impl WaitingConnections {
         let mut effects = Effects::default();
         for (service, queue) in &mut self.queues {
             let timeout =
-                |to| self.ports.get(to).map_or(Duration::from_secs(MAX_WAKE_TIMEOUT_S.into()), |it| it.timeout);
-            let late = queue.held.extract_if(.., |(_, to), held| now >= held.since + timeout(*to));
+                |flow| self.ports.get(flow).map_or(Duration::from_secs(MAX_WAKE_TIMEOUT_S.into()), |it| it.timeout);
+            let late = queue.held.extract_if(.., |flow, held| now >= held.since + timeout(*flow));
             effects.verdicts.extend(late.map(|(_, held)| (held.packet.id, PacketVerdict::Pass)));
             queue.sent_wakes.retain(|_, sent| now < sent.at + WAKE_RETRY_INTERVAL);
 
@@ -155,7 +156,7 @@ impl WaitingConnections {
     fn dispatch(&mut self, mut held: HeldPacket, now: Instant, effects: &mut Effects) {
         let packet = held.packet;
         let flow = (packet.from, packet.to);
-        let service = match self.ports.get(packet.to) {
+        let service = match self.ports.get(flow) {
             Some(port) => Arc::clone(&port.service),
             None if self.is_changing => Arc::from(""),
             None => return effects.verdicts.push((packet.id, PacketVerdict::Repeat)),
@@ -215,14 +216,16 @@ impl ServiceQueue {
     }
 }
 
-fn caller_of(ports: &WaitingPorts, (from, to): Flow) -> Option<Caller> {
-    Some(Caller { address: *from.ip(), port: ports.get(to)?.port })
+/// `None` unless the connection has to wake a workload.
+fn caller_of(ports: &WaitingPorts, flow @ (from, _): Flow) -> Option<Caller> {
+    let port = ports.get(flow).filter(|port| port.gap.is_none())?;
+    Some(Caller { address: *from.ip(), port: port.port })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::net::WaitingPort;
+    use crate::net::{Gap, WaitingPort};
 
     const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -235,6 +238,7 @@ mod tests {
             service: format!("team-{}/{number}", number / 10).into(),
             port: 80,
             timeout: TIMEOUT,
+            gap: None,
         };
         Arc::new(services.iter().map(|number| (frontend(*number), port(number))).collect())
     }
@@ -270,6 +274,26 @@ mod tests {
             "a late one"
         );
         assert_eq!(summary(waiting.tick(now + WAKE_RETRY_INTERVAL)), (vec![], vec![7]));
+    }
+
+    #[test]
+    fn in_a_gap_connections_wake_nothing_and_wait_until_their_client_is_exempt() {
+        let gap = |exempt: u8| {
+            let gap = Some(Gap { exempt_clients: [Ipv4Addr::new(10, 42, 0, exempt)].into() });
+            let port = WaitingPort { service: "team/web".into(), port: 80, timeout: TIMEOUT, gap };
+            Arc::new(WaitingPorts::from_iter([(frontend(1), port)]))
+        };
+        let now = Instant::now();
+        let mut waiting = WaitingConnections::default();
+        waiting.end_change(gap(9), now);
+
+        assert_eq!(waiting.arrive(packet(1, 7, 1), now), Effects::default());
+        assert_eq!(waiting.arrive(packet(2, 8, 1), now), Effects::default());
+        assert_eq!(waiting.tick(now + WAKE_RETRY_INTERVAL), Effects::default());
+
+        // The Service's new pod has connected before its address was known.
+        assert_eq!(summary(waiting.end_change(gap(8), now + TIMEOUT / 2)), (vec![(2, PacketVerdict::Repeat)], vec![]));
+        assert_eq!(summary(waiting.tick(now + TIMEOUT)), (vec![(1, PacketVerdict::Pass)], vec![]));
     }
 
     #[test]

@@ -396,6 +396,10 @@ impl Planner<'_> {
         for container in &self.spec.containers {
             let observed = self.observed.container(&container.name);
             let Some(run) = observed.run.as_ref().filter(|run| run.is_running()) else { continue };
+            if self.observed.is_draining && observed.is_restarting() {
+                continue;
+            }
+
             if let Some(pending_kill) = &observed.pending_kill {
                 self.kill(
                     container,

@@ -576,6 +576,8 @@ pub struct ObservedPod {
     pub resize_error: String,
     /// Whether a resize has begun and is not complete yet. Not saved: the next agent sees the differences itself.
     pub is_resizing: bool,
+    /// Whether Services may still send connections to the pod, which delays a requested restart. Not saved.
+    pub is_draining: bool,
     /// The expiry of the pod's lease, the API server's permission to run. No container starts after this time. `None`
     /// if the pod needs no lease: only pods that fail over when their node is lost do.
     pub lease_until_ms: Option<u64>,

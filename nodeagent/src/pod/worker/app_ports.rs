@@ -1,6 +1,7 @@
-//! For workloads that sleep (are frozen or scaled to zero) when idle: waits until the app in a new pod is listening
-//! behind its sidecar proxy. The proxy owns the Service's port, and would return an error to a client that is waiting
-//! for the wake-up. Such an app often listens only on 127.0.0.1, so the agent inspects its sockets.
+//! Waits until a new pod listens, for clients that wait for it after sleep (scale to zero) or in a planned gap.
+//!
+//! A sidecar proxy may own the Service's port, and would return an error while the app behind it starts. Such an app
+//! often listens only on 127.0.0.1, so the agent inspects its sockets.
 
 use std::time::{Duration, Instant};
 
@@ -10,11 +11,17 @@ use minipod_proto::v1::{Container, PodSpec};
 use super::Worker;
 use crate::pod::execute::listener::{declared_ports, has_listener};
 use crate::pod::probe::expedited_interval_ms;
+use crate::security::unprivileged;
 
 /// The timeout for a declared port, which the app may never open. It is half the default time that a client waits.
 const DECLARED_WAIT: Duration = Duration::from_secs(30);
 /// The timeout for an app that declares no port, and so may never listen at all.
 const UNDECLARED_WAIT: Duration = Duration::from_secs(10);
+/// A Service may have a port that the app never opens. The other ports therefore only get this long once the first is
+/// open.
+const OTHER_PORTS_WAIT: Duration = Duration::from_secs(3);
+/// The time in which a port must accept a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One of these containers has to listen on one of these ports. Without ports, any will do.
 #[derive(Debug, PartialEq, Eq)]
@@ -39,7 +46,7 @@ fn awaited(spec: &PodSpec, service_ports: &[u16]) -> Vec<Listener> {
     all
 }
 
-fn has_probe(app: &Container) -> bool {
+pub(super) fn has_probe(app: &Container) -> bool {
     app.readiness_probe.is_some() || app.startup_probe.is_some()
 }
 
@@ -56,9 +63,27 @@ fn declared_listener(app: &Container, service_ports: &[u16]) -> Option<Listener>
 impl Worker {
     /// Resolves when the app containers behind a sidecar proxy are listening, or have timed out.
     pub(super) fn until_proxied_containers_listen(&self, service_ports: &[u16]) -> impl Future<Output = ()> + use<> {
-        let mut listeners = awaited(self.pod.spec(), service_ports);
+        self.until_containers_listen(awaited(self.pod.spec(), service_ports), UNDECLARED_WAIT)
+    }
+
+    /// Resolves when a container listens on any port, or after `limit`.
+    pub(super) fn until_any_container_listens(&self, limit: Duration) -> impl Future<Output = ()> + use<> {
+        let containers = self.pod.spec().all_containers().map(|container| container.name.clone()).collect();
+        self.until_containers_listen(vec![Listener { containers, ports: Vec::new() }], limit)
+    }
+
+    /// The name of the cgroup of a container's newest run.
+    pub(super) fn run_cgroup_name(&self, container: &str) -> String {
+        format!("{container}.{}", self.observed.container(container).run.as_ref().map_or(0, |run| run.attempt))
+    }
+
+    fn until_containers_listen(
+        &self,
+        mut listeners: Vec<Listener>,
+        undeclared_wait: Duration,
+    ) -> impl Future<Output = ()> + use<> {
         for name in listeners.iter_mut().flat_map(|listener| &mut listener.containers) {
-            *name = format!("{name}.{}", self.observed.container(name).run.as_ref().map_or(0, |run| run.attempt));
+            *name = self.run_cgroup_name(name);
         }
 
         let host = self.host.clone();
@@ -68,7 +93,7 @@ impl Worker {
             for Listener { containers, ports } in listeners {
                 let Ok(cgroups) = Cgroups::detect() else { return };
                 let pod_cgroup = cgroups.pod(host.cgroup_root(), &uid.0);
-                let limit = if ports.is_empty() { UNDECLARED_WAIT } else { DECLARED_WAIT };
+                let limit = if ports.is_empty() { undeclared_wait } else { DECLARED_WAIT };
 
                 while began.elapsed() < limit {
                     let groups: Vec<_> = containers.iter().map(|name| pod_cgroup.child(name)).collect();
@@ -82,6 +107,27 @@ impl Worker {
                 }
             }
         }
+    }
+}
+
+/// Resolves when these ports accept connections, or after `limit`.
+pub(super) async fn until_listening(address: String, mut ports: Vec<u16>, limit: Duration) {
+    let began = Instant::now();
+    let mut deadline = began + limit;
+    while Instant::now() < deadline {
+        for port in std::mem::take(&mut ports) {
+            match tokio::time::timeout(CONNECT_TIMEOUT, unprivileged::connect(&address, port)).await {
+                Ok(Ok(_)) => deadline = deadline.min(Instant::now() + OTHER_PORTS_WAIT),
+                _ => ports.push(port),
+            }
+        }
+
+        if ports.is_empty() {
+            return;
+        }
+
+        let waited_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+        tokio::time::sleep(Duration::from_millis(expedited_interval_ms(waited_ms))).await;
     }
 }
 

@@ -1,4 +1,4 @@
-//! Follows the removal of a deleted pod from its Services, first on this node and then on all others.
+//! Follows the removal of a deleted or restarting pod from its Services, first on this node and then on all others.
 //! [`crate::pod::plan::drain`] decides how long that delays the stop signal.
 
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use minipod_proto::v1::routing_client::RoutingClient;
 use tokio::task::JoinSet;
 
 use super::Worker;
+use crate::clock::boot_ms;
 use crate::pod::host::PodHost;
 use crate::pod::plan::drain::DrainProgress;
 
@@ -17,6 +18,8 @@ use crate::pod::plan::drain::DrainProgress;
 const CHECK_MS: u64 = 100;
 /// How long to wait for a session, if the agent is between two API servers.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest drain before a restart. The pod may remain an endpoint: it does not depend on every injected sidecar.
+const LONGEST_RESTART_DRAIN_MS: u64 = 3_000;
 
 /// The state of a draining pod.
 pub(super) struct PodDrain {
@@ -24,10 +27,19 @@ pub(super) struct PodDrain {
     /// The keys of the headless Services that have listed the pod.
     headless_services: Vec<String>,
     /// The keys of the pod's Services that forward all ports. Every Compose service has one, so they delay the stop
-    /// signal only if another pod can take the connections.
+    /// signal only if the connections can go to another pod, or wait for one.
     lasting_services: Vec<String>,
     /// Runs [`await_other_nodes`].
     request: JoinSet<bool>,
+    /// `None`: the pod is deleted.
+    restart: Option<Restart>,
+}
+
+/// A user's request to restart a container.
+#[derive(Clone, Copy)]
+struct Restart {
+    since_ms: u64,
+    grace_ms: u64,
 }
 
 impl Worker {
@@ -49,23 +61,46 @@ impl Worker {
             return 0;
         }
 
+        self.record_listener_for_successor(proxying.iter().map(|service| service.key.clone()).collect());
+
         let progress = DrainProgress { is_proxied, ..DrainProgress::default() };
-        self.drain =
-            Some(Box::new(PodDrain { progress, headless_services, lasting_services, request: JoinSet::new() }));
+        let request = JoinSet::new();
+        self.drain = Some(Box::new(PodDrain { progress, headless_services, lasting_services, request, restart: None }));
         progress.length_ms(grace_ms)
+    }
+
+    /// Starts to drain a ready pod, one of whose containers is about to restart.
+    pub(super) fn begin_restart_drain(&mut self, grace_ms: u64) {
+        if self.drain.is_some() || !self.pod.condition_true("Ready") {
+            return;
+        }
+
+        self.begin_drain(grace_ms);
+        if let Some(drain) = &mut self.drain {
+            drain.restart = Some(Restart { since_ms: boot_ms(), grace_ms });
+        }
     }
 
     /// Updates the drain time. Returns the time of the next check, or `None` if the pod does not drain any more.
     pub(super) fn keep_draining(&mut self, now_ms: u64) -> Option<u64> {
         let mut drain = self.drain.take()?;
-        // A second deletion with a shorter grace period ends the drain.
-        let deletion = self.spec.deletion.as_mut().filter(|deletion| deletion.drain_ms > 0)?;
-        let passed_ms = now_ms.saturating_sub(deletion.since_ms);
+        let since_ms = match drain.restart {
+            Some(restart) => restart.since_ms,
+            // A second deletion with a shorter grace period ends the drain.
+            None => self.spec.deletion.filter(|deletion| deletion.drain_ms > 0)?.since_ms,
+        };
+        let passed_ms = now_ms.saturating_sub(since_ms);
         drain.observe(&self.host, &self.pod.status().pod_ip, passed_ms);
 
-        let until_shutdown_ms = self.spec.shutdown_ms.unwrap_or(u64::MAX).saturating_sub(deletion.since_ms);
-        deletion.drain_ms = drain.progress.length_ms(deletion.grace_ms.min(until_shutdown_ms));
-        if passed_ms >= deletion.drain_ms {
+        let length_ms = if let Some(restart) = drain.restart {
+            drain.progress.length_ms(restart.grace_ms).min(LONGEST_RESTART_DRAIN_MS)
+        } else {
+            let deletion = self.spec.deletion.as_mut()?;
+            let until_shutdown_ms = self.spec.shutdown_ms.unwrap_or(u64::MAX).saturating_sub(since_ms);
+            deletion.drain_ms = drain.progress.length_ms(deletion.grace_ms.min(until_shutdown_ms));
+            deletion.drain_ms
+        };
+        if passed_ms >= length_ms {
             return None;
         }
 
@@ -89,6 +124,7 @@ impl PodDrain {
         }
 
         self.progress.is_proxied |= services.has_ready_endpoint(&self.lasting_services, |address| address != ip);
+        self.progress.is_proxied |= services.has_gap(&self.lasting_services);
         self.progress.has_dns_alternative =
             services.has_ready_endpoint(&self.headless_services, |address| address != ip);
 

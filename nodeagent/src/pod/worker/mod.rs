@@ -17,6 +17,7 @@ mod diagnosis_tests;
 mod draining;
 #[cfg(test)]
 mod exit_tests;
+mod gaps;
 mod lease;
 #[cfg(test)]
 mod memory_tests;
@@ -63,6 +64,7 @@ use crate::pod::shim::ShimEvent;
 use crate::pod::spec_view::{granted, pod_spec_view};
 use crate::pod::stages::Stages;
 use crate::pod::state::{LatestRun, PodState, WorkerRequest};
+use gaps::GapReadiness;
 use lease::Lease;
 use outcomes::Failures;
 use probing::{ProbeResult, RunningProbes};
@@ -114,9 +116,10 @@ struct Worker {
     node_ip: watch::Receiver<std::net::IpAddr>,
     probes: RunningProbes,
     sleep: SleepTracker,
+    gap: GapReadiness,
     /// Old versions of injected sidecars that keep running until Services stop routing to their ports.
     drains: Vec<sidecars::Drain>,
-    /// Set while the deleted pod waits for Services to stop routing to it.
+    /// Set while a deletion or a requested restart waits for Services to stop routing to the pod.
     drain: Option<Box<draining::PodDrain>>,
     requests: mpsc::Receiver<Box<WorkerRequest>>,
     /// The requests that wait for their response.
@@ -179,6 +182,7 @@ impl Worker {
             node_ip: host.node.watch_ip(),
             probes: RunningProbes::default(),
             sleep: SleepTracker::default(),
+            gap: GapReadiness::default(),
             drains: Vec::new(),
             drain: None,
             requests,
@@ -355,6 +359,7 @@ impl Worker {
         let writers_at_ms = self.check_other_writers(now_ms);
 
         let mut plan = self.plan(now_ms);
+        self.gate_readiness_in_gap(&mut plan, now_ms);
         self.sync_sleep(&mut plan, now_ms);
 
         // This comes first, because a client may request an exec as soon as the report is sent.
@@ -385,6 +390,7 @@ impl Worker {
 
     fn plan(&mut self, now_ms: u64) -> Plan {
         let check_ms = self.keep_draining(now_ms);
+        self.observed.is_draining = check_ms.is_some();
         let mut planned = plan(&self.spec, &self.observed, now_ms);
         planned.wake_at_ms = planned.wake_at_ms.into_iter().chain(check_ms).min();
 

@@ -55,6 +55,7 @@ impl Worker {
 
         let now_ms = boot_ms();
         let is_stopping = self.is_stopping();
+        let is_awaited = self.sleep.is_awaited() || self.is_awaited_in_gap();
         let mut wake_at_ms = None;
         for spec in self.spec.containers.clone() {
             let observed = self.observed.container(&spec.name);
@@ -79,7 +80,7 @@ impl Worker {
                 ending: is_stopping || observed.pending_kill.is_some(),
             };
 
-            probes.set_expedited(self.sleep.is_awaited());
+            probes.set_expedited(is_awaited);
             probes.watch(!is_stopping && self.record.observations.awaits(&spec.name));
             for kind in probes.due(gate, now_ms) {
                 let Some(probe) = kind.of(container).cloned() else { continue };

@@ -65,12 +65,16 @@ impl Worker {
         }
 
         let is_running = self.observed.is_live(&name);
+        let grace_ms = start.grace_period_seconds.map_or(self.spec.grace_ms, |seconds| u64::from(seconds) * 1_000);
+        if is_running {
+            self.begin_restart_drain(grace_ms);
+        }
+
         let observed = self.observed.containers.entry(name.clone()).or_default();
         forget(observed);
         exits::start_again(observed);
         if is_running {
             // A kill for a failed probe stays a failure.
-            let grace_ms = start.grace_period_seconds.map_or(self.spec.grace_ms, |seconds| u64::from(seconds) * 1_000);
             let deadline_ms = boot_ms().saturating_add(grace_ms);
             observed.pending_kill.get_or_insert(PendingKill { why: RESTARTED.to_owned(), deadline_ms });
         } else if matches!(observed.image, Image::Failed { .. }) {

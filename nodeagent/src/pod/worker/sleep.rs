@@ -15,22 +15,16 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::Worker;
+use super::app_ports::until_listening;
 use crate::api::events::Severity;
 use crate::api::time;
 use crate::node::sleep::{IdleState, IdleStatus, PodIgnoreList, SleepConfig};
 use crate::pod::plan::Plan;
 use crate::pod::plan::handover::Version;
-use crate::pod::probe::expedited_interval_ms;
 use crate::pod::sidecar_observation::deadline_ms;
-use crate::security::unprivileged;
 
 /// No client waits longer than this, so a pod that has not listened by then is ready like any other.
 const LONGEST_WAIT: Duration = Duration::from_secs(MAX_WAKE_TIMEOUT_S as u64);
-/// A Service may have a port that the app never opens. The other ports therefore only get this long once the first is
-/// open.
-const OTHER_PORTS_WAIT: Duration = Duration::from_secs(3);
-/// The time in which a port must accept a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pod's sleep state. `None` unless the pod has sleep enabled, which is rare.
 #[derive(Default)]
@@ -222,7 +216,7 @@ impl Worker {
         };
 
         if let Some(proxied_containers) = proxied_containers {
-            let ports = until_listening(self.record.pod_ip.clone(), settings.ports.clone());
+            let ports = until_listening(self.record.pod_ip.clone(), settings.ports.clone(), LONGEST_WAIT);
             start.listening.spawn(async {
                 ports.await;
                 proxied_containers.await;
@@ -238,25 +232,5 @@ impl Worker {
         ready.reason = "NotListening";
         ready.message =
             format!("the pod accepts no connection yet at its Service's targetPort {}, or behind it", ports.join(", "));
-    }
-}
-
-async fn until_listening(address: String, mut ports: Vec<u16>) {
-    let began = Instant::now();
-    let mut deadline = began + LONGEST_WAIT;
-    while Instant::now() < deadline {
-        for port in std::mem::take(&mut ports) {
-            match tokio::time::timeout(CONNECT_TIMEOUT, unprivileged::connect(&address, port)).await {
-                Ok(Ok(_)) => deadline = deadline.min(Instant::now() + OTHER_PORTS_WAIT),
-                _ => ports.push(port),
-            }
-        }
-
-        if ports.is_empty() {
-            return;
-        }
-
-        let waited_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-        tokio::time::sleep(Duration::from_millis(expedited_interval_ms(waited_ms))).await;
     }
 }
