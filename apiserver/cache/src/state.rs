@@ -591,7 +591,13 @@ impl CacheState {
             }
             StoreRecord::Leader(holder) => self.leader = holder.map(|holder| ObservedLeader { holder, revision, at }),
             StoreRecord::EncryptionStage(stage) => self.encryption_stage = stage.unwrap_or_default(),
-            StoreRecord::Level(level) => self.level = level.unwrap_or_default(),
+            StoreRecord::Level(level) => {
+                let before = std::mem::replace(&mut self.level, level.unwrap_or_default());
+                // Controllers may now store what the lower level forbade.
+                if before.level != self.level.level {
+                    self.listeners.iter().for_each(|listener| listener.miss());
+                }
+            }
             StoreRecord::Timelines(timelines) => {
                 let before = std::mem::replace(&mut self.timelines, timelines.unwrap_or_default());
                 // A restore concerns all published ports and token Secrets.

@@ -11,7 +11,7 @@ use minipod_proto::{
 use crate::{
     ClusterView,
     collector::{self, FOREGROUND, ORPHAN},
-    deployment::WatchedSets,
+    deployment::{WatchedSets, target_port_triggers},
     endpoints, image_updates,
     job::TRACKING,
     quota,
@@ -122,6 +122,7 @@ impl Triggers {
         tasks.extend(endpoints::triggers::after(view, kind, before, after));
         tasks.extend(sleep::triggers::after(view, kind, before, after, has_new_spec));
         tasks.extend(self.sources.after(kind, before, after, has_new_spec));
+        tasks.extend(target_port_triggers(view, kind, before, after, has_new_spec));
         tasks.extend(self.releases.after(kind, before, after));
         collect(view, kind, (before, after), &mut tasks);
         tasks

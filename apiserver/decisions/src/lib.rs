@@ -11,6 +11,7 @@
 //! | [`quota`], [`limits`] | whether a namespace admits a new object |
 //! | [`sidecar`] | the injected sidecars of a pod |
 //! | [`rollout_analysis`] | whether a new version works, and how many pods may get it at a time |
+//! | [`target_ports`] | at which port a Service reaches the pods of an earlier revision |
 //! | [`route_fault`] | why requests to a route or a Service fail |
 //! | [`sleep`] | the effects of a workload's sleep (pause or scale to zero), and which connection wakes it |
 //! | [`consumers`] | who uses a PVC or an image, including workloads scaled to zero |
@@ -50,6 +51,7 @@ pub mod shared_networks;
 pub mod sidecar;
 pub mod sleep;
 mod sums;
+pub mod target_ports;
 pub mod timetable;
 pub mod volumes;
 

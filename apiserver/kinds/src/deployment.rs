@@ -7,6 +7,7 @@ use minipod_api_types::{
     rollout_sources::{self, COPIES},
 };
 use minipod_cluster_images::is_digest;
+use minipod_decisions::target_ports::TARGET_PORTS;
 use minipod_proto::{
     Kind,
     annotation_record::AnnotationRecord,
@@ -28,7 +29,7 @@ impl Strategy for DeploymentStrategy {
         immutable: &["spec.selector"],
         status_metadata: &[MetadataField::Annotations, MetadataField::Finalizers],
         // `kubectl rollout undo` sends the server-managed annotations of a ReplicaSet too.
-        server_annotations: &[RECORD, READY_LIMIT, COPIES, DESIRED, PINS, SERVED],
+        server_annotations: &[RECORD, READY_LIMIT, COPIES, DESIRED, PINS, SERVED, TARGET_PORTS],
         ..KindProperties::DEFAULT
     };
 

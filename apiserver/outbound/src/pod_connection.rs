@@ -18,6 +18,7 @@ use minipod_apiserver_tunnels::{
     Tenant,
     streams::{Output, connect},
 };
+use minipod_decisions::target_ports;
 use minipod_proto::{
     Kind, Resource,
     v1::{Pod, PortFrame, PortStart, open_stream::Request as Opening, port_frame::Frame},
@@ -63,7 +64,8 @@ impl Outbound {
         port: &str,
     ) -> Result<(Box<Pod>, String), ServicePodError> {
         let key = keys::object_key(Kind::Service, namespace, name)?;
-        let mut service = ParsedContent::<Service>::of(&self.registry.get_by_key(Kind::Service, &key).await?);
+        let stored = self.registry.get_by_key(Kind::Service, &key).await?;
+        let mut service = ParsedContent::<Service>::of(&stored);
 
         // An ExternalName Service that has a selector is resolved to its pods too.
         service.value.spec.r#type = ServiceType::ClusterIP;
@@ -77,9 +79,12 @@ impl Outbound {
         let ready: Vec<&Pod> = pods.filter(|pod| pod.condition_true("Ready") && !pod.is_terminating()).collect();
         let random = usize::from(uuid::Uuid::new_v4().as_bytes()[0]);
         let chosen = random.checked_rem(ready.len()).ok_or_else(|| ServicePodError::NoReadyPod(key.clone()))?;
-        let target = match meant.target_port() {
-            IntOrString::Int(number) => number.to_string(),
-            IntOrString::String(name) => name.clone(),
+        let resolved = target_ports::of_pod(stored.meta(), meant, ready[chosen], &*self.registry.cache)
+            .map_err(|error| ApiError::Unavailable(error.to_string()))?;
+        let target = match (resolved, meant.target_port()) {
+            (Some(resolved), _) => resolved.port().to_string(),
+            (None, IntOrString::Int(number)) => number.to_string(),
+            (None, IntOrString::String(name)) => name.clone(),
         };
         Ok((Box::new(ready[chosen].clone()), target))
     }

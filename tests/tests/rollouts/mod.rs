@@ -7,6 +7,7 @@ mod bad;
 mod image_updates;
 mod long;
 mod registry;
+mod target_ports;
 mod undo_and_restore;
 mod visitor;
 

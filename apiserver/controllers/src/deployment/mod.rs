@@ -5,11 +5,13 @@
 //! (`release` in the API), which observe each new pod and roll back automatically. A guarded Deployment's revisions
 //! also include its *sources*: the ConfigMaps and Secrets that its pods reference, and its images. The `desired`
 //! module chooses among such revisions. `handover` stops the old pod first if it shares a volume with the new one.
+//! `port_record` keeps the old pods reachable when a Service's target port changes together with the template.
 
 mod desired;
 mod guarded;
 mod handover;
 mod history;
+mod port_record;
 mod preflight;
 mod records;
 mod scaling;
@@ -37,6 +39,7 @@ use minipod_api_types::{
     rollout_sources::{COPIES, SourceTable},
     template,
 };
+use minipod_decisions::target_ports::TARGET_PORTS;
 use minipod_proto::{
     Kind,
     annotation_record::AnnotationRecord,
@@ -45,6 +48,8 @@ use minipod_proto::{
     v1::ObjectMeta,
 };
 use minipod_volume_binding::writers::ALLOW_OVERLAP;
+use port_record::PortRecorder;
+pub(crate) use port_record::triggers as target_port_triggers;
 pub use preflight::NextPod;
 pub use records::RECORDS;
 use records::{DeploymentRecords, StoredReplicaSet};
@@ -84,6 +89,7 @@ const NOT_PASSED_ON: &[&str] = &[
     revision_record::REQUEST,
     revision_record::SERVED,
     COPIES,
+    TARGET_PORTS,
 ];
 
 /// The ReplicaSet for the Deployment's current template.
@@ -175,8 +181,8 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
     let next_revision = old.map(|(_, set)| number(set, REVISION)).max().unwrap_or(0).saturating_add(1);
     let revision = new.map(|new| number(&sets[new], REVISION).max(next_revision));
     let release = desired.as_mut().and_then(|desired| {
-        let mut release =
-            GuardedRollout::of(deployment, &sets, record, || desired.target().set.clone(), context, plan)?;
+        let wanted = || desired.target().set.clone();
+        let mut release = GuardedRollout::of(deployment, &sets, record, request.as_ref(), wanted, context, plan)?;
         desired.conclude_fallback(&mut release);
         Some(release)
     });
@@ -208,9 +214,10 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
     match next_step(&rollout, &sets, &found, context) {
         RolloutStep::Create { hash, replicas } => create(&rollout, &sets, hash, next_revision, replicas, plan),
         RolloutStep::Resize(sizes) => {
+            let ports = PortRecorder::new(deployment, sets.iter().find(|set| set.name() == verdict.stable), context);
             for (index, (set, size)) in sets.iter().zip(&sizes).enumerate() {
                 let revision = if Some(index) == new { revision } else { None };
-                update(&rollout, set, size.replicas, revision, plan);
+                update(&rollout, set, size.replicas, revision, &ports, plan);
             }
         }
     }
@@ -506,6 +513,7 @@ fn update(
     set: &StoredReplicaSet,
     replicas: i64,
     revision: Option<i64>,
+    ports: &PortRecorder,
     plan: &mut ControllerPlan,
 ) {
     let RolloutState { deployment, limits, release, .. } = rollout;
@@ -522,6 +530,7 @@ fn update(
     }
 
     note_settings(&mut meta.annotations, deployment);
+    ports.note(set, &mut meta, plan);
     guarded::note_ready_limit(release.as_ref(), set.name(), limits, &mut meta.annotations);
     match release {
         Some(release) => guarded::note_pulled_nodes(release, set.name(), &mut meta.annotations),

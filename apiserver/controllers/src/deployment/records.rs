@@ -8,6 +8,7 @@ use minipod_api_types::{
     image_pins::ImagePins,
     revision_record::{RevisionRequest, pins_of},
 };
+use minipod_decisions::target_ports::RecordedPorts;
 use minipod_proto::{
     Kind,
     annotation_record::{AnnotationRecord, RecordError, RecordType},
@@ -19,8 +20,11 @@ use super::{desired::DesiredRevision, guarded::RolloutRecord};
 use crate::workload::ReconciledObject;
 
 /// The records that only the controllers read in full.
-pub const RECORDS: &[RecordType] =
-    &[RecordType::on::<RolloutRecord>(Kind::Deployment), RecordType::on::<DesiredRevision>(Kind::Deployment)];
+pub const RECORDS: &[RecordType] = &[
+    RecordType::on::<RolloutRecord>(Kind::Deployment),
+    RecordType::on::<DesiredRevision>(Kind::Deployment),
+    RecordType::on::<RecordedPorts>(Kind::ReplicaSet),
+];
 
 /// The records of a guarded Deployment. Any other Deployment has none that count.
 #[derive(Default)]

@@ -17,6 +17,7 @@ mod unpublished;
 use std::collections::BTreeMap;
 
 use minipod_api_types::{Endpoint, EndpointConditions, EndpointPort, Service, ServiceType};
+use minipod_decisions::target_ports;
 use minipod_proto::{
     Kind, Resource,
     container_exits::has_exited,
@@ -82,8 +83,7 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
             let has_address = |pod: &Pod| !pod.status().pod_ip.is_empty() && !pod.status().pod_ip.contains(':');
             let has_ended = |pod: &Pod| pod.is_terminal() || has_exited(pod);
             for (_, pod) in pods::pods(&selected).filter(|(_, pod)| !has_ended(pod) && has_address(pod)) {
-                let ports =
-                    service.spec().ports.iter().filter_map(|port| pods::resolve_target_port(port, pod)).collect();
+                let ports = ports_of(&service, pod, context, &mut plan);
                 let endpoint = hints::add(endpoint(&service, pod, &stopping), &service, context.view);
                 group_for(&mut groups, ports).endpoints.push(endpoint);
             }
@@ -118,6 +118,12 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
     }
 
     plan
+}
+
+/// The ports at which a Service reaches a pod.
+fn ports_of(service: &StoredService, pod: &Pod, context: &PlanContext, plan: &mut ControllerPlan) -> Vec<EndpointPort> {
+    let targets = service.spec().ports.iter().map(|port| target_ports::of_pod(service.meta(), port, pod, context.view));
+    targets.filter_map(|target| plan.require(target).flatten()).collect()
 }
 
 fn endpoint(service: &StoredService, pod: &Pod, stopping: &[ScaleToZeroWorkload]) -> Endpoint {

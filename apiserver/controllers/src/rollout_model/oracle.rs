@@ -85,6 +85,8 @@ pub struct Oracle {
     served: Vec<Served>,
     /// What has started since the last success, other than the last good content.
     unproved: Vec<Content>,
+    /// What an undo since the last success may have asked for. It has served, and needs no observation period.
+    undo_targets: Vec<Content>,
     report: Report,
     processes: Vec<Process>,
 }
@@ -102,6 +104,7 @@ impl Oracle {
             later_sources: Vec::new(),
             served: Vec::new(),
             unproved: Vec::new(),
+            undo_targets: Vec::new(),
             report: Report::default(),
             processes: Vec::new(),
         }
@@ -176,6 +179,7 @@ impl Oracle {
             Rule::UndoChoosesThePreviousGoodRevision,
         )?;
 
+        self.undo_targets.clone_from(&targets);
         let sources = self.manifests.sources;
         let readings = targets.into_iter().map(|target| Request::exactly(target, sources));
         self.request(Manifests { template, sources }, readings.collect());
@@ -251,7 +255,8 @@ impl Oracle {
     fn check_success(&mut self) -> Result<(), Violation> {
         let Some(content) = self.processes.first().map(|process| process.content) else { return Ok(()) };
         self.require(self.all_run(content) && self.is_wanted(content), Rule::SuccessRunsTheNewestRequest)?;
-        self.require(self.last_good() == Some(content) || self.has_proved(content), Rule::SuccessNeedsHealthyPods)?;
+        let is_known = self.last_good() == Some(content) || self.undo_targets.contains(&content);
+        self.require(is_known || self.has_proved(content), Rule::SuccessNeedsHealthyPods)?;
 
         self.record_success(content);
         Ok(())
@@ -330,6 +335,7 @@ impl Oracle {
         self.wanted = vec![Request::exactly(content, self.manifests.sources)];
         self.just_replaced.clear();
         self.later_sources.clear();
+        self.undo_targets.clear();
     }
 
     fn record_served(&mut self, content: Content) {

@@ -7,12 +7,13 @@ use minipod_api_types::{Protocol, Service, TypedObject};
 use minipod_kube_schema::selection;
 use minipod_proto::{
     Resource,
+    guarded_rollouts::GuardVerdict,
     sleep::{CannotWake, Depth, Settings, Sleeping, State},
     v1::Pod,
 };
 
 use super::{KINDS, settings_of};
-use crate::{ClusterView, consumers, owner::StoredDocument, pods};
+use crate::{ClusterView, consumers, owner::StoredDocument, target_ports};
 
 /// A workload with the sleep mode (`depth`) `Stop`, which a connection can wake.
 pub struct ScaleToZeroWorkload {
@@ -75,12 +76,16 @@ pub fn services_of(workload: &StoredDocument, view: &dyn ClusterView) -> Vec<Typ
 /// The TCP ports of a workload's pods that its Services target.
 pub(super) fn target_ports(workload: &StoredDocument, view: &dyn ClusterView) -> Vec<u16> {
     let Some(pod) = consumers::first_pod_of(&workload.object, view) else { return Vec::new() };
-    let services = services_of(workload, view);
-    let ports = services.iter().flat_map(|service| &service.spec.ports);
-    let numbers = ports
-        .filter(|port| port.protocol == Protocol::TCP)
-        .filter_map(|port| u16::try_from(pods::resolve_target_port(port, &pod)?.port?).ok());
-    numbers.collect::<BTreeSet<u16>>().into_iter().collect()
+    let stable = GuardVerdict::of(workload.meta()).ok().flatten().map(|verdict| verdict.stable);
+
+    let mut numbers = BTreeSet::new();
+    for service in services_of(workload, view) {
+        for port in service.spec.ports.iter().filter(|port| port.protocol == Protocol::TCP) {
+            let target = target_ports::of_revision(service.meta(), port, &pod, stable.as_deref(), view);
+            numbers.extend(target.ok().flatten().and_then(|target| u16::try_from(target.port?).ok()));
+        }
+    }
+    numbers.into_iter().collect()
 }
 
 /// Whether a pod has all labels of a Service's selector.

@@ -3,6 +3,7 @@
 
 use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::error::ApiError;
+use minipod_decisions::target_ports;
 use minipod_proto::{Kind, planned_gaps};
 use serde_json::Value as Json;
 
@@ -16,6 +17,7 @@ use crate::{
 pub const GATED_FEATURES: &[GatedFeature] = &[
     GatedFeature { level: 2, feature: Feature::Field { definition: "NodeWarnings.blockedPorts", paths: &[] } },
     GatedFeature { level: planned_gaps::LEVEL, feature: Feature::Annotation(planned_gaps::ANNOTATION) },
+    GatedFeature { level: target_ports::LEVEL, feature: Feature::Annotation(target_ports::TARGET_PORTS) },
 ];
 
 /// A row of [`GATED_FEATURES`].

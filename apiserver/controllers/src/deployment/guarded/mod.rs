@@ -13,6 +13,7 @@
 //! | `requests.rs`, `request_rule.rs` | compares the new and the old pods' requests at the gateways |
 //! | `queries.rs` | repeats requests to nodes |
 //! | `phases.rs` | decides the next phase |
+//! | `undo.rs` | decides whether a rollout skips observation |
 //! | `unstarted.rs` | proves that a failed revision has not touched the volumes |
 //! | `retries.rs` | decides when a failed rollout is tried again |
 //! | `report.rs` | conditions and events |
@@ -34,12 +35,16 @@ mod retries;
 #[cfg(test)]
 mod tests;
 mod triggers;
+mod undo;
 mod unhealthy;
 mod unstarted;
 
 use std::collections::BTreeMap;
 
-use minipod_api_types::{image_pins::ImagePins, revision_record::FAILED_AS};
+use minipod_api_types::{
+    image_pins::ImagePins,
+    revision_record::{FAILED_AS, RevisionRequest},
+};
 use minipod_proto::{
     Kind,
     annotation_record::AnnotationRecord,
@@ -82,13 +87,14 @@ impl GuardedRollout {
         deployment: &StoredDeployment,
         sets: &[StoredReplicaSet],
         stored: Option<RolloutRecord>,
+        request: Option<&RevisionRequest>,
         wanted: impl FnOnce() -> String,
         context: &PlanContext,
         plan: &mut ControllerPlan,
     ) -> Option<GuardedRollout> {
         let settings = GuardSettings::of(deployment.meta())?;
         let mut counts: Vec<PodCounts> = sets.iter().map(|set| true_counts(set, context, plan)).collect();
-        let facts = phases::PhaseInputs { deployment, settings, sets, counts: &counts, context };
+        let facts = phases::PhaseInputs { deployment, settings, sets, counts: &counts, request, context };
         let (next, findings) = facts.next(stored.clone(), wanted(), plan);
         if let Some(index) = sets.iter().position(|set| next.is_unverified(set.name())) {
             counts[index].available = counts[index].available.min(next.progress.proved);

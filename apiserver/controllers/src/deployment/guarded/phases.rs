@@ -10,7 +10,7 @@
 //!   └─────────┴─▶ Failed
 //! ```
 
-use minipod_api_types::image_pins::ImagePins;
+use minipod_api_types::{image_pins::ImagePins, revision_record::RevisionRequest};
 use minipod_proto::{
     Kind, Resource, claims, container_exits,
     guarded_rollouts::{FailureKind, GuardSettings, MAX_RETRIES, RolloutPhase, RolloutWait},
@@ -55,6 +55,8 @@ pub(super) struct PhaseInputs<'a> {
     pub sets: &'a [StoredReplicaSet],
     /// The pod counts, in the order of `sets`.
     pub counts: &'a [PodCounts],
+    /// What a user has just asked for.
+    pub request: Option<&'a RevisionRequest>,
     pub context: &'a PlanContext<'a>,
 }
 
@@ -82,6 +84,7 @@ impl<'a> PhaseInputs<'a> {
             record.switch_to(wanted, self.context.now);
         }
 
+        record.skips_observation |= self.is_undo_to_good_revision(&record);
         record.progress.correct_times(self.context);
         record.verdict.waits_for = None;
         let unstarted_pods = unstarted::track(self, &mut record);
@@ -102,6 +105,7 @@ impl<'a> PhaseInputs<'a> {
             RolloutPhase::RolledBack => {}
         }
 
+        record.skips_observation &= record.verdict.phase == RolloutPhase::Watching;
         self.plan_retry(&mut record, plan);
         record.verdict.no_way_back = self.why_no_way_back(&record).unwrap_or_default();
         if record.is_settled() {
@@ -327,7 +331,7 @@ impl<'a> PhaseInputs<'a> {
             let owned = self.pods_of(&name, record);
             let evaluation = self.evaluation(&name, &owned, record.progress.forgiven_exits.max(of_start), record);
             let ready = count(evaluation.ready());
-            record.progress.proved = record.progress.proved.min(ready);
+            record.progress.proved = if record.skips_observation { ready } else { record.progress.proved.min(ready) };
 
             let by_status = evaluation.run(&mut record.progress, plan);
             match self.check_requests(by_status, &evaluation, record, plan) {

@@ -27,6 +27,9 @@ pub(crate) struct RolloutRecord {
     /// outlives a rollout that does not succeed.
     #[serde(default, rename = "replacesRunning", skip_serializing_if = "is_default")]
     pub replaces_running: bool,
+    /// Whether the rollout is an undo to a revision that has served, whose pods need no observation period.
+    #[serde(default, rename = "skipsObservation", skip_serializing_if = "is_default")]
+    pub skips_observation: bool,
 }
 
 /// The controller's own part of the record. Its size does not grow with the replicas.
@@ -97,6 +100,7 @@ impl RolloutRecord {
             progress: RolloutProgress { since_ms: now.unix_ms(), needs_pull, ..RolloutProgress::default() },
             unstarted: None,
             replaces_running: false,
+            skips_observation: false,
         }
     }
 

@@ -52,6 +52,7 @@ impl GuardedRollout {
             Some(RolloutWait::Requests) => {
                 format!("the pods of replica set {set} are observed until their responses allow a verdict")
             }
+            _ if self.next.skips_observation => format!("the pods return to replica set {set}"),
             _ => format!("the pods of replica set {set} are observed"),
         }
     }

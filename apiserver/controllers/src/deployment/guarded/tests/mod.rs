@@ -10,5 +10,7 @@ mod pulls;
 mod request_rule;
 mod requests;
 mod retries;
+mod target_ports;
+mod undo;
 mod way_back;
 mod world;

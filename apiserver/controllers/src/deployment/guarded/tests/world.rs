@@ -3,7 +3,10 @@
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
-use minipod_api_types::{image_pins::without_digest, revision_record::is_superseded};
+use minipod_api_types::{
+    image_pins::without_digest,
+    revision_record::{REQUEST, is_superseded, plain_template},
+};
 use minipod_decisions::node_queries::NodeQueryErrorKind;
 use minipod_kube_schema::{elements, text};
 use minipod_proto::{
@@ -91,6 +94,15 @@ impl World {
     /// Gives the container another image, and a readiness probe.
     pub fn release(&mut self, image: &str) -> &mut World {
         self.patch(&format!("spec: {{template: {{spec: {{containers: [{{name: c, image: {image}, {READINESS}}}]}}}}}}"))
+    }
+
+    /// Returns to the revision of a ReplicaSet in one write, as `rollout undo` does.
+    pub fn undo_to(&mut self, set: &str) -> &mut World {
+        let set = self.cluster.all("ReplicaSet").into_iter().find(|other| other["metadata"]["name"] == set);
+        let set = set.expect("the ReplicaSet");
+        let annotations = json!({REQUEST: set["metadata"]["annotations"][REQUEST]});
+        let template = plain_template(&set["spec"]["template"]);
+        self.patch(&json!({"metadata": {"annotations": annotations}, "spec": {"template": template}}).to_string())
     }
 
     /// Creates the PVC of [`CLAIM`], with its directory on this node.
