@@ -5,6 +5,8 @@
 //! never run twice, so it runs only while its node's agent renews a *lease* at an API server. A *plain* pod has no such
 //! annotation and stays on its node.
 
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -21,6 +23,7 @@ fn clusters_handle_the_loss_of_nodes_and_api_servers() {
         begin("no API server", without_api_servers_only_movable_pods_end),
         begin("stopped agent", a_pod_leaves_a_node_whose_agent_stands_still),
         begin("cut link", a_pod_leaves_a_node_that_is_cut_off),
+        begin("connection", an_idle_connection_is_reset_when_its_pod_leaves_a_lost_node),
         begin("minority", no_pod_moves_while_fewer_than_half_are_heard),
         begin("not ready", a_node_that_cannot_work_keeps_its_pods),
         begin("operator", an_operator_taints_a_node_and_deletes_it),
@@ -181,6 +184,34 @@ async fn a_pod_leaves_a_node_that_is_cut_off() {
     cluster.assert_no_pod_leftovers(&failover_pod.pod).await;
     cluster.assert_no_pod_leftovers(&deleted.pod).await;
     stayer.assert_untouched(&cluster).await;
+}
+
+async fn an_idle_connection_is_reset_when_its_pod_leaves_a_lost_node() {
+    let cluster = start(&["a", "b"], 1).await;
+    let mut server = movable("echo", "a", "");
+    server.meta_mut().labels.insert("app".to_owned(), "echo".to_owned());
+    server.spec_mut().containers[0].command = ["nc", "-ll", "-p", "7000", "-e", "/bin/cat"].map(str::to_owned).into();
+    Started::new(&cluster, server).await;
+    minictl(&cluster, &["expose", "pod", "echo", "--port=7000", "--type=NodePort"]);
+
+    let node_port = cluster.minictl(&["get", "service", "echo", "-o", "jsonpath={.spec.ports[0].nodePort}"]);
+    let node_port: u16 = text(&node_port.stdout).trim().parse().expect("a node port");
+    let address = SocketAddr::from((cluster.local.names().node_ip(1), node_port));
+    let mut connection = wait::blocking("an echo", || connect_to_echo(address).map_err(|error| error.to_string()));
+
+    cluster.cut_link("a", true);
+    connection.set_read_timeout(Some(wait::WAIT_TIMEOUT)).expect("a timeout");
+    assert_eq!(connection.read_exact(&mut [0]).map_err(|error| error.kind()), Err(ErrorKind::ConnectionReset));
+    wait::blocking("an echo of the new pod", || connect_to_echo(address).map_err(|error| error.to_string()));
+}
+
+fn connect_to_echo(address: SocketAddr) -> io::Result<TcpStream> {
+    let timeout = Duration::from_secs(5);
+    let mut stream = TcpStream::connect_timeout(&address, timeout)?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.write_all(b"\n")?;
+    stream.read_exact(&mut [0])?;
+    Ok(stream)
 }
 
 async fn no_pod_moves_while_fewer_than_half_are_heard() {

@@ -7,10 +7,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_api_types::ClusterView;
+use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_cache::{Cache, States, entry::CachedObject};
 use minipod_apiserver_members::Members;
-use minipod_apiserver_network_rules::{services, short_names};
+use minipod_apiserver_network_rules::{lost_pods::LostPods, services, short_names};
 use minipod_apiserver_nodes::network::{RuleTable, ServiceRows};
 use minipod_apiserver_runtime::retry::caught_up;
 use minipod_apiserver_tunnels::routing::TableRevisions;
@@ -56,6 +56,9 @@ pub async fn run(
     let mut number = 0;
     let mut slices_revision = 0;
     loop {
+        let lost_pod_expiry = services.lost_pods.next_expiry();
+        let expiry = tokio::time::sleep_until(lost_pod_expiry.unwrap_or(servers.due).into());
+
         // All arms are cancel safe.
         let changes = tokio::select! {
             () = change_listener.changed() => {
@@ -63,6 +66,7 @@ pub async fn run(
                 change_listener.take()
             }
             () = tokio::time::sleep_until(servers.due.into()), if !services.exposed.is_empty() => Some(Vec::new()),
+            () = expiry, if lost_pod_expiry.is_some() => Some(Vec::new()),
             _ = registry.settings.until(|now| now.services != range) => Some(Vec::new()),
         };
 
@@ -117,6 +121,7 @@ struct Services {
     /// The external IPs of each Service that has some or is a LoadBalancer, by the Service's key.
     exposed: BTreeMap<String, Vec<String>>,
     addresses: ExternalAddresses,
+    lost_pods: LostPods,
     is_balancer_on: bool,
     is_closed_by_default: bool,
     /// A change of it counts as missed changes, which rebuilds all rows.
@@ -151,6 +156,15 @@ impl Services {
                 Kind::Service => drop(stale.insert(last.key.clone())),
                 Kind::EndpointSlice => {
                     stale.extend(before.iter().chain(after).filter_map(|slice| services::service_of(&slice.object)));
+                    if let Some(before) = before {
+                        let after = after.clone().map(|slice| SharedObject(slice));
+                        self.lost_pods.follow_slice(
+                            &SharedObject(Arc::<CachedObject>::clone(before)),
+                            after.as_ref(),
+                            cache,
+                            Instant::now(),
+                        );
+                    }
                 }
                 Kind::NetworkPolicy => {
                     for policy in before.iter().chain(after) {
@@ -167,6 +181,9 @@ impl Services {
                 _ => {}
             }
         }
+
+        self.lost_pods.expire(cache, Instant::now());
+        has_new_rows |= self.rows.set_lost_pods(self.lost_pods.addresses());
 
         if has_new_pool {
             stale.extend(cache.exposed_services().iter().map(|service| service.key()));

@@ -2,7 +2,7 @@
 //! (control stream) starts, and then only changes.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     sync::{Arc, OnceLock},
 };
@@ -34,12 +34,14 @@ pub struct ServiceRows {
     reserved: Bytes,
     /// For each node, by name: a message with its zone and its labels. An agent gets only its own.
     nodes: Vec<Arc<Part>>,
+    /// The addresses of the pods that were recently removed from lost nodes.
+    lost_pods: Arc<BTreeSet<String>>,
 }
 
 impl Default for ServiceRows {
     fn default() -> ServiceRows {
         let empty = || (0..PARTS).map(|_| Arc::default()).collect();
-        ServiceRows { parts: empty(), reserved: Bytes::new(), nodes: empty() }
+        ServiceRows { parts: empty(), reserved: Bytes::new(), nodes: empty(), lost_pods: Arc::default() }
     }
 }
 
@@ -81,6 +83,15 @@ impl ServiceRows {
         old != self.reserved
     }
 
+    /// Sets the addresses of the pods that were recently removed from lost nodes. Returns whether they have changed.
+    pub fn set_lost_pods(&mut self, addresses: BTreeSet<String>) -> bool {
+        let has_changed = *self.lost_pods != addresses;
+        if has_changed {
+            self.lost_pods = Arc::new(addresses);
+        }
+        has_changed
+    }
+
     /// Sets a node's [labels for publishing](minipod_proto::publishing::labels), which include its zone. `None`: the
     /// node was deleted. Returns whether anything changed.
     pub fn set_node(&mut self, node: &str, labels: Option<Labels>) -> bool {
@@ -116,6 +127,9 @@ impl ServiceRows {
         if old.is_none_or(|old| old.reserved != self.reserved) {
             message.extend_from_slice(&self.reserved);
         }
+
+        let is_news = |address: &&String| old.is_none_or(|old| !old.lost_pods.contains(*address));
+        head.lost_pods = self.lost_pods.iter().filter(is_news).cloned().collect();
 
         message.extend(head.encode_to_vec());
         message.into()
@@ -214,6 +228,18 @@ mod tests {
             ..NetworkRules::default()
         };
         assert_eq!(decode(rows.changes_since(Some(&old))), want);
+    }
+
+    #[test]
+    fn a_session_names_each_lost_pod_once() {
+        let mut agent = AgentRules::new(watch::channel(None).1, "a");
+        let mut rows = ServiceRows::default();
+
+        for (number, (listed, sent)) in (1..).zip([("a", "a"), ("a b", "b"), ("b", ""), ("a b", "a")]) {
+            assert!(rows.set_lost_pods(listed.split(' ').map(str::to_owned).collect()));
+            let message = agent.advance(&Arc::new(RuleTable::new(number, rows.clone())));
+            assert_eq!(NetworkRules::decode(message).expect("a message").lost_pods.join(" "), sent);
+        }
     }
 
     #[test]

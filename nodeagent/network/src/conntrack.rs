@@ -5,7 +5,8 @@
 //! nothing. An SCTP connection can be closed, but applications often use a fixed port on both sides. So the kernel
 //! would mistake a new connection for the old one, and send its packets to the old pod.
 //!
-//! It also finds pods with open connections, which must not be paused or scaled to zero as idle.
+//! It also finds pods with open connections, which must not be paused or scaled to zero as idle, and it closes the
+//! entries of TCP connections that are to be reset.
 //!
 //! The constants are those of linux/netfilter/nfnetlink_conntrack.h.
 
@@ -18,7 +19,9 @@ use netlink_sys::Socket;
 
 use crate::nfnetlink::{self, NESTED, attribute, encode, message, message_for_family, receive};
 
-/// `IPCTNL_MSG_CT_GET` and `IPCTNL_MSG_CT_DELETE` of `NFNL_SUBSYS_CTNETLINK`.
+/// `IPCTNL_MSG_CT_NEW`, `IPCTNL_MSG_CT_GET` and `IPCTNL_MSG_CT_DELETE` of `NFNL_SUBSYS_CTNETLINK`. Without
+/// `NLM_F_CREATE`, the first one only changes an entry.
+const CHANGE: u16 = 1 << 8;
 const GET: u16 = 1 << 8 | 1;
 const DELETE: u16 = 1 << 8 | 2;
 const CTA_TUPLE_ORIG: u16 = 1;
@@ -34,7 +37,9 @@ const CTA_PROTO_DST_PORT: u16 = 3;
 const CTA_PROTOINFO: u16 = 4;
 const CTA_PROTOINFO_TCP: u16 = 1;
 const CTA_PROTOINFO_TCP_STATE: u16 = 1;
+const CTA_TIMEOUT: u16 = 7;
 const CTA_MARK: u16 = 8;
+const CTA_MARK_MASK: u16 = 21;
 const CTA_FILTER: u16 = 25;
 const CTA_FILTER_ORIG_FLAGS: u16 = 1;
 const CTA_FILTER_REPLY_FLAGS: u16 = 2;
@@ -44,6 +49,9 @@ const FILTER_BY_SOURCE: u32 = 1;
 const MAX_FLUSHED_ADDRESSES: usize = 16;
 /// `TCP_CONNTRACK_SYN_RECV` to `TCP_CONNTRACK_CLOSE_WAIT`: at least one side can still send.
 const OPEN_STATES: std::ops::RangeInclusive<u8> = 2..=5;
+/// `TCP_CONNTRACK_CLOSE`, and the kernel's default timeout for that state.
+const CLOSED_STATE: u8 = 8;
+const CLOSED_TIMEOUT_S: u32 = 10;
 /// IPPROTO_UDP.
 pub(super) const UDP: u8 = 17;
 /// IPPROTO_SCTP.
@@ -129,18 +137,71 @@ pub(super) fn delete_ipv6_entries_of(address: Ipv6Addr) -> io::Result<()> {
 /// # Errors
 /// An error from netlink.
 pub(super) fn for_open_connections(mut visit: impl FnMut(SocketAddrV4, SocketAddrV4, u32)) -> io::Result<()> {
-    let ends = |entry: &[u8]| {
+    for_open_entries(|entry| visit(entry.first.from, entry.reply.from, entry.mark))
+}
+
+/// Closes the entries of the open TCP connections that `is_selected` chooses by their first packet and their replies.
+/// The bits `mask` of their marks become `mark`. A closed entry still translates addresses until it expires, or until a
+/// new connection has its ports. Returns the direction of each connection's replies, before address translation.
+///
+/// # Errors
+/// An error from netlink.
+pub(super) fn close_entries(
+    is_selected: impl Fn(&Tuple, &Tuple) -> bool,
+    mark: u32,
+    mask: u32,
+) -> io::Result<Vec<Tuple>> {
+    let mut selected = Vec::new();
+    for_open_entries(|entry| {
+        if is_selected(&entry.first, &entry.reply) {
+            selected.push((entry.identifier.to_vec(), entry.reply));
+        }
+    })?;
+
+    let state = encode(CTA_PROTOINFO_TCP | NESTED, &encode(CTA_PROTOINFO_TCP_STATE, &[CLOSED_STATE]));
+    let changes = [
+        encode(CTA_MARK, &mark.to_be_bytes()),
+        encode(CTA_MARK_MASK, &mask.to_be_bytes()),
+        encode(CTA_TIMEOUT, &CLOSED_TIMEOUT_S.to_be_bytes()),
+        encode(CTA_PROTOINFO | NESTED, &state),
+    ]
+    .concat();
+
+    let socket = nfnetlink::open()?;
+    for (identifier, _) in &selected {
+        socket.send(&message(CHANGE, NLM_F_ACK, &[&identifier[..], &changes[..]].concat()), 0)?;
+        // The entry may have expired in the meantime.
+        minipod_fs::ignore_absence(receive(&socket, |_| {}))?;
+    }
+
+    Ok(selected.into_iter().map(|(_, reply)| reply).collect())
+}
+
+/// The entry of an open TCP connection.
+struct OpenEntry<'a> {
+    /// The attribute that identifies the entry in a request.
+    identifier: &'a [u8],
+    first: Tuple,
+    reply: Tuple,
+    mark: u32,
+}
+
+impl OpenEntry<'_> {
+    fn parse(entry: &[u8]) -> Option<OpenEntry<'_>> {
         let tcp = attribute(attribute(entry, CTA_PROTOINFO)?.0, CTA_PROTOINFO_TCP)?.0;
         let state = attribute(tcp, CTA_PROTOINFO_TCP_STATE)?.0.first()?;
         let mark = attribute(entry, CTA_MARK).and_then(|(mark, _)| mark.try_into().ok()).map_or(0, u32::from_be_bytes);
+        let (first, identifier) = attribute(entry, CTA_TUPLE_ORIG)?;
+        let first = Tuple::parse(first)?;
         let reply = Tuple::parse(attribute(entry, CTA_TUPLE_REPLY)?.0)?;
-        let first = Tuple::parse(attribute(entry, CTA_TUPLE_ORIG)?.0)?;
-        OPEN_STATES.contains(state).then_some((first.from, reply.from, mark))
-    };
+        OPEN_STATES.contains(state).then_some(OpenEntry { identifier, first, reply, mark })
+    }
+}
 
+fn for_open_entries(mut visit: impl FnMut(OpenEntry<'_>)) -> io::Result<()> {
     let socket = nfnetlink::open()?;
     socket.send(&message(GET, NLM_F_DUMP, &[]), 0)?;
-    receive(&socket, |entry| ends(entry).into_iter().for_each(|(from, to, mark)| visit(from, to, mark)))
+    receive(&socket, |entry| OpenEntry::parse(entry).into_iter().for_each(&mut visit))
 }
 
 /// Deletes each entry of a family for which `stale_tuple` returns the attribute that identifies it.
@@ -175,10 +236,10 @@ fn parse_entry(entry: &[u8]) -> Option<(Connection, &[u8])> {
 }
 
 /// One direction of a connection.
-struct Tuple {
+pub(super) struct Tuple {
     protocol: u8,
-    from: SocketAddrV4,
-    to: SocketAddrV4,
+    pub(super) from: SocketAddrV4,
+    pub(super) to: SocketAddrV4,
 }
 
 impl Tuple {

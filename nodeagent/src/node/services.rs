@@ -45,6 +45,8 @@ struct ServiceCache {
     labels: Option<PublishingLabels>,
     /// The changes to `services` that the data plane does not have yet.
     changes: ServiceChanges,
+    /// The pods that were removed from lost nodes, and whose connections are not reset yet.
+    lost_pods: BTreeSet<Ipv4Addr>,
     /// The Services as currently loaded into nftables. On a busy machine they are seconds behind `services`.
     loaded: BTreeMap<String, Arc<ServiceRoute>>,
     /// The keys of the `services` that are in a planned gap.
@@ -104,6 +106,7 @@ impl ServiceCache {
             }
         }
 
+        self.lost_pods.extend(message.lost_pods.iter().filter_map(|address| address.parse::<Ipv4Addr>().ok()));
         if let Some(reserved) = message.reserved_addresses {
             self.reserved = reserved;
         }
@@ -379,6 +382,8 @@ impl NodeServices {
 
     fn reconcile(&self, network: &Network) {
         let data_plane = &mut *lock(&self.data_plane);
+        let lost_pods =
+            lock(&self.known).as_mut().map(|known| std::mem::take(&mut known.lost_pods)).unwrap_or_default();
         let (changes, reserved, zone, labels) = match &mut *lock(&self.known) {
             Some(known) => {
                 (std::mem::take(&mut known.changes), known.reserved.clone(), known.zone.clone(), known.labels.clone())
@@ -391,6 +396,11 @@ impl NodeServices {
         }
 
         let outcome = self.sync_rules(network, data_plane, changes.clone(), &reserved);
+        // Only now does a client that reconnects get another pod.
+        if let Err(error) = network.reset_connections_to(&lost_pods) {
+            tracing::warn!(%error, "connections to the pods of a lost node stay open until their clients give up");
+        }
+
         let mut refused = data_plane.rules.refused();
         refused.extend(data_plane.health_ports.reconcile(data_plane.rules.health_ports(), outcome.is_ok()));
         *lock(&self.refused) = refused;

@@ -5,10 +5,12 @@
 //! |---|---|
 //! | [`services`] | turns a Service and its EndpointSlices into addresses and ports |
 //! | [`short_names`] | decides which pods know a Compose service by which names |
+//! | [`lost_pods`] | finds the pods whose connections the nodes must reset |
 //! | [`address_pool`] | allocates virtual IPs to LoadBalancers |
 #![forbid(unsafe_code)]
 
 pub mod address_pool;
+pub mod lost_pods;
 pub mod services;
 pub mod short_names;
 

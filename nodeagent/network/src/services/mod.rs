@@ -16,6 +16,7 @@
 //! | `loopback.rs` | generates the rules for Services at 127.0.0.1 |
 //! | `removal.rs` | empties the table, but preserves the session affinity state |
 //! | `sessions.rs` | decides which UDP and SCTP flows must move to another endpoint |
+//! | `resets.rs` | resets the TCP connections to the pods of lost nodes |
 
 mod affinity;
 mod frontends;
@@ -25,6 +26,7 @@ mod loopback;
 mod machine;
 mod published;
 mod removal;
+mod resets;
 mod restarts;
 mod sessions;
 mod socket_tables;

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use super::affinity::{AffinityChain, AffinityParts, digest_name};
 use super::frontends::{Delta, Frontend, Frontends};
+use super::resets::{RESET_MARK, RESET_MASK};
 use super::targets::{Gap, Target};
 use super::{NetworkLayout, loopback, removal};
 use crate::encryption::boundary::{OUTSIDER_MARK, OUTSIDER_PRIORITY};
@@ -556,10 +557,12 @@ fn rules(layout: &NetworkLayout) -> String {
     chain refuse_forward {{
         type filter hook forward priority filter; policy accept;
         ct state new ip daddr @cluster_ips goto refuse
+        ct mark & {RESET_MASK} == {RESET_MARK} ct direction original goto refuse
     }}
     chain refuse_output {{
         type filter hook output priority filter; policy accept;
         ct state new ip daddr @cluster_ips goto refuse
+        ct mark & {RESET_MASK} == {RESET_MARK} ct direction original goto refuse
     }}
 }}
 "#

@@ -3,6 +3,7 @@
 
 mod boundary;
 mod paths;
+mod resets;
 mod secrecy;
 mod stages;
 
