@@ -3,13 +3,10 @@
 use std::{cell::RefCell, collections::BTreeMap, net::IpAddr, rc::Rc, sync::Arc};
 
 use minipod_decisions::node_queries::{NodeQuery, NodeRequest, NodeResponse, SampledRequests};
-use minipod_proto::{
-    Resource,
-    guarded_rollouts::{
-        FailureKind,
-        RolloutPhase::{self, Held, Released, RolledBack},
-        RolloutWait,
-    },
+use minipod_proto::guarded_rollouts::{
+    FailureKind,
+    RolloutPhase::{self, Held, Released, RolledBack},
+    RolloutWait,
 };
 use minipod_routing::samples::{EndpointSamples, RequestSample, SampleResult};
 
