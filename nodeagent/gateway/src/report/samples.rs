@@ -17,8 +17,8 @@ use minipod_routing::samples::{EndpointSamples, RequestSample, SampleResult};
 /// The time from one sample of an endpoint to the next. It is random, so that samples do not follow a pattern of the
 /// requests, such as every other one failing.
 const SPACING_MS: RangeInclusive<u64> = 1..=250;
-/// The samples of one endpoint: 8 KiB, and at least half a minute on average.
-const MAX_SAMPLES: usize = 256;
+/// The samples of one endpoint: up to 16 KiB. They cover at least the minute that a rollout may compare.
+const MAX_SAMPLES: usize = 512;
 /// How many former endpoints of a backend keep their samples, for a rollout that has no old pod left.
 const MAX_FORMER_ENDPOINTS: usize = 8;
 
@@ -165,7 +165,7 @@ mod tests {
         let all = backend.report(Duration::MAX, usize::MAX, now).remove(0).samples;
         let failures = all.iter().filter(|sample| sample.result == SampleResult::Failed).count();
         assert_eq!(all.len(), MAX_SAMPLES);
-        assert!((100..156).contains(&failures), "{failures}");
+        assert!((200..312).contains(&failures), "{failures}");
 
         let thinned = backend.report(Duration::MAX, 16, now).remove(0).samples;
         assert_eq!((thinned.len(), thinned.last()), (16, all.last()));

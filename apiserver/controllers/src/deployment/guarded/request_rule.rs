@@ -1,7 +1,7 @@
 //! Decides from the gateways' samples whether new pods serve requests clearly worse than old ones. It knows neither
 //! pods nor clocks. `docs/design/rollouts.md` gives the reasons for the rules.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
 use minipod_routing::samples::{RequestSample, SampleResult};
 
@@ -26,7 +26,7 @@ const SAMPLES_FOR_OVERTIME: usize = 3;
 /// A symptom may be over if the new pods have had no request for this long.
 const MAX_SILENCE_MS: u64 = 15_000;
 /// A symptom must show in each of this many periods of a comparison.
-const PERIODS: u64 = 5;
+const PERIODS: usize = 5;
 /// The G-test's statistic that chance reaches about once in 100,000 comparisons.
 const SIGNIFICANT: f64 = 18.0;
 /// A slow request takes this many times the old pods' median, and at least [`SLOW_EXTRA_MS`] longer.
@@ -123,7 +123,7 @@ impl RequestEvidence {
         let mut must_wait = self.observed_ms < SUSPICION_MS;
         for comparison in is_main_client.then_some(everyone).into_iter().chain([others]) {
             if comparison.is_worse_now() {
-                if self.observed_ms >= patience_ms && comparison.is_certain() && comparison.has_lasted(window_ms) {
+                if self.observed_ms >= patience_ms && comparison.is_proven(window_ms) {
                     return RequestVerdict::Worse(comparison.describe(self.has_old_pods));
                 }
                 must_wait |= self.observed_ms < patience_ms + OVERTIME_MS;
@@ -136,7 +136,7 @@ impl RequestEvidence {
         match symptom {
             Symptom::Errors if self.has_old_pods => Timing { window_ms: 15_000, patience_ms: 15_000 },
             // Nothing tells a dependency's outage from a bad version, except that it ends.
-            Symptom::Errors => Timing { window_ms: 30_000, patience_ms: 60_000 },
+            Symptom::Errors => Timing { window_ms: 60_000, patience_ms: 60_000 },
             Symptom::Slowness => Timing { window_ms: 30_000, patience_ms: self.warm_up_ms.max(60_000) },
             Symptom::NoConnection => Timing { window_ms: 30_000, patience_ms: self.warm_up_ms.max(300_000) },
         }
@@ -224,25 +224,33 @@ impl Comparison<'_> {
         is_current && old.all > 0 && new.affected >= SAMPLES_FOR_OVERTIME && self.exceeds(new, old)
     }
 
-    /// Whether chance cannot explain the difference.
-    fn is_certain(&self) -> bool {
-        let new = self.tally(&self.new);
+    /// Whether the symptom shows throughout most of the window, and neither a burst nor chance explains it.
+    fn is_proven(&self, window_ms: u64) -> bool {
+        let (Some(newest), Some(oldest)) = (self.new.first(), self.new.last()) else { return false };
+        if oldest.age_ms - newest.age_ms < window_ms * 4 / 5 || self.tally(&self.new).all < SAMPLES_TO_FAIL {
+            return false;
+        }
+
+        let ages_ms = newest.age_ms..oldest.age_ms + 1;
+        let new_periods = self.tally_periods(&self.new, &ages_ms);
+        let old_periods = self.tally_periods(&self.old, &ages_ms);
         let old = self.tally(&self.old);
-        let both = Tally { affected: new.affected + old.affected, all: new.all + old.all };
-        let statistic = 2.0 * (new.log_likelihood() + old.log_likelihood() - both.log_likelihood());
-        new.all >= SAMPLES_TO_FAIL && statistic >= SIGNIFICANT
+        let has_lasted = new_periods
+            .into_iter()
+            .zip(old_periods)
+            .all(|(new, old_in_period)| new.all == 0 || (self.exceeds(new, old) && self.exceeds(new, old_in_period)));
+
+        has_lasted && without_worst_periods(new_periods).differs_significantly(old)
     }
 
-    /// Whether the symptom shows throughout most of the window, and is not a burst.
-    fn has_lasted(&self, window_ms: u64) -> bool {
-        let (Some(newest), Some(oldest)) = (self.new.first(), self.new.last()) else { return false };
-        let span_ms = oldest.age_ms - newest.age_ms;
-        let period_of = |sample: &RequestSample| (sample.age_ms - newest.age_ms) * PERIODS / (span_ms + 1);
-
-        let old = self.tally(&self.old);
-        let periods = self.new.chunk_by(|later, earlier| period_of(later) == period_of(earlier));
-        let mut tallies = periods.map(|period| self.tally(period));
-        span_ms >= window_ms * 4 / 5 && tallies.all(|period| period.all == 0 || self.exceeds(period, old))
+    /// Divides a range of ages into equal periods, and counts the samples of each.
+    fn tally_periods(&self, samples: &[&RequestSample], ages_ms: &Range<u64>) -> [Tally; PERIODS] {
+        let mut periods = [Tally::default(); PERIODS];
+        for sample in samples.iter().filter(|sample| ages_ms.contains(&sample.age_ms)) {
+            let index = (sample.age_ms - ages_ms.start) * PERIODS as u64 / (ages_ms.end - ages_ms.start);
+            periods[index as usize] = periods[index as usize].plus(self.tally(&[*sample]));
+        }
+        periods
     }
 
     /// The client with the most affected requests at the new pods.
@@ -294,6 +302,15 @@ impl Tally {
         self.affected as f64 / self.all.max(1) as f64
     }
 
+    fn plus(self, other: Tally) -> Tally {
+        Tally { affected: self.affected + other.affected, all: self.all + other.all }
+    }
+
+    /// The G-test.
+    fn differs_significantly(self, other: Tally) -> bool {
+        2.0 * (self.log_likelihood() + other.log_likelihood() - self.plus(other).log_likelihood()) >= SIGNIFICANT
+    }
+
     /// The logarithm of the probability of these requests, if their own share is the true one.
     fn log_likelihood(self) -> f64 {
         let counts = [self.affected, self.all - self.affected].into_iter().filter(|count| *count > 0);
@@ -305,6 +322,14 @@ impl std::fmt::Display for Tally {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(formatter, "{} of {} ({:.0}%)", self.affected, self.all, self.share() * 100.0)
     }
+}
+
+/// The sum of the periods that have samples, except for the worst two in five, which a burst may have hit.
+fn without_worst_periods(periods: [Tally; PERIODS]) -> Tally {
+    let mut periods: Vec<Tally> = periods.into_iter().filter(|period| period.all > 0).collect();
+    periods.sort_by(|left, right| left.share().total_cmp(&right.share()));
+    periods.truncate(periods.len() - periods.len() * 2 / 5);
+    periods.into_iter().fold(Tally::default(), Tally::plus)
 }
 
 /// The median latency of the requests that have not failed; 0 without any.
