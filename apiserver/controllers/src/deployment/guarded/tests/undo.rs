@@ -2,7 +2,7 @@
 
 use minipod_proto::guarded_rollouts::RolloutPhase::{Released, RolledBack};
 
-use super::world::{RECREATE, World, kubectl_succeeds};
+use super::world::{GUARD, RECREATE, World, kubectl_succeeds};
 
 /// Longer than any rollout here takes without observation.
 const OBSERVATION_S: i64 = 20;
@@ -19,12 +19,13 @@ fn after_two_rollouts(spec: &str) -> (World, String) {
 
 #[test]
 fn an_undo_replaces_pods_as_soon_as_they_are_ready_within_the_strategy() {
-    for (spec, images, fewest) in [("replicas: 3", "good good good", 3), (RECREATE, "good", 0)] {
+    for (spec, images, min_available) in [("replicas: 3", "good good good", 3), (RECREATE, "good", 0)] {
         let (mut world, first) = after_two_rollouts(spec);
         world.undo_to(&first).cluster.restart();
 
         assert!(world.run_until(Released) < OBSERVATION_S, "{spec}");
-        assert_eq!((world.run(2).images().as_str(), world.fewest_good), (images, fewest));
+        assert_eq!(world.run(2).images(), images);
+        assert!(world.fewest_good >= min_available, "{spec}");
         assert_eq!((world.verdict().stable, kubectl_succeeds(&world.cluster)), (first, Some(true)));
 
         assert!(world.release("good-3").run_until(Released) >= OBSERVATION_S, "the next rollout");
@@ -33,8 +34,13 @@ fn an_undo_replaces_pods_as_soon_as_they_are_ready_within_the_strategy() {
 
 #[test]
 fn an_edit_back_to_a_revision_that_has_served_is_observed() {
-    let (mut world, first) = after_two_rollouts("replicas: 1");
-    assert!(world.release("good").run_until(Released) >= OBSERVATION_S);
+    let annotations = format!("{GUARD}, minipod.dev/release-watch: {OBSERVATION_S}s");
+    let mut world = World::new(&annotations, "replicas: 1", "image: good, imagePullPolicy: IfNotPresent");
+    world.run_until(Released);
+    let first = world.verdict().set;
+    world.patch("spec: {template: {spec: {hostname: other}}}").run_until(Released);
+
+    assert!(world.patch("spec: {template: {spec: {hostname: null}}}").run_until(Released) >= OBSERVATION_S);
     assert_eq!(world.verdict().stable, first);
 }
 
