@@ -34,7 +34,6 @@ const CHAOS_OF_EVERY_RUN: &[&str] = &[
     "faults::f01",
     "faults::f02",
     "faults::f03",
-    "faults::f12",
     "faults::f15",
     "faults::f25",
     "faults::f38",
@@ -42,22 +41,30 @@ const CHAOS_OF_EVERY_RUN: &[&str] = &[
     "faults::f40",
     "faults::f41",
     "mix::a_seed_decides",
-    "planted::an_agent_that_forgets",
     "planted::detects_a_promotion",
 ];
 
-/// The tests of the step `heavy`, as test binary and name prefix. These tests are slow because of their size: six
-/// machines, 100,000 requests or clusters, 200 pods.
+/// The tests of the step `heavy`, as test binary and name prefix. These tests are slow because of their size, or
+/// are slow and check what a test of the default run checks in another way.
 const HEAVY: &[(&str, &str)] = &[
+    ("apiserver", "rules::a_server_that_is_far_behind"),
     ("scheduler", "fuzz::the_fast_core_decides"),
     ("tests", "encryption::anywhere::"),
+    ("tests", "encryption::firewalls::beside_ufw"),
     ("tests", "examples::overlap::overlap_loses_none"),
+    ("tests", "filebox::the_manifests_keep"),
     ("tests", "gateway::continuity::none_of_100_000"),
+    ("tests", "schedule_e2e::every_workload"),
+    ("tests", "schedulers::ten_schedulers"),
     ("tests", "sidecars::fleet::"),
+    ("tests", "sidecars::harm::ten_harmful"),
+    ("tests", "workloads::workloads_survive"),
     ("tests install", "anywhere::"),
     ("tests install", "the_commands_of_the_installation"),
     ("tests install", "troubles::a_machine_waits"),
     ("tests install", "troubles::a_taken_name"),
+    ("tests kubectl", "commands_wake_the_stopped_apps"),
+    ("tests kubectl", "kubectl_and_minictl_work_with_all_kinds"),
 ];
 
 /// The tests of the step `long`, in the same form.
@@ -298,7 +305,9 @@ fn title(dir: &str, binary: &str) -> String {
 /// The steps that run a test of this test binary in the crate at `dir`. The first uses the default datastore.
 pub fn steps_of(dir: &str, binary: &str, kind: TargetKind, test: &str) -> Vec<Step> {
     match main_step(dir, binary, kind, test) {
-        Step::Clusters if begins_with_one_of(test, ALSO_ON_ETCD) => vec![Step::Clusters, Step::ClustersOnEtcd],
+        step @ (Step::Clusters | Step::Heavy) if begins_with_one_of(test, ALSO_ON_ETCD) => {
+            vec![step, Step::ClustersOnEtcd]
+        }
         step => vec![step],
     }
 }
@@ -426,6 +435,7 @@ mod tests {
             ("tests", "chaos", "faults::f01_a", &[Step::Chaos]),
             ("tests", "chaos", "faults::f17_a", &[Step::MoreChaos]),
             ("tests", INTEGRATION, "sidecars::fleet::a", &[Step::Heavy]),
+            ("tests", INTEGRATION, "schedulers::ten_schedulers", &[Step::Heavy, Step::ClustersOnEtcd]),
             ("tests/operator", "operator", "a", &[Step::Clusters]),
             ("nodeagent/podshim", INTEGRATION, "lifecycle::a", &[Step::Node]),
             ("minictl", INTEGRATION, "kubectl::a", &[Step::Crates]),
