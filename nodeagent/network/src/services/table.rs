@@ -693,19 +693,21 @@ mod tests {
             let mut routing = Routing::new("a");
             let mut old = None;
 
-            let own_address = "10.43.0.9";
+            let own_addresses = "10.43.0.9 10.42.0.1";
             for (exempt, has_endpoint, expected) in [
                 (None, true, None),
                 (Some("10.42.0.7"), true, Some(ErrorKind::TimedOut)),
-                (Some(own_address), true, None),
-                (Some(own_address), false, Some(ErrorKind::ConnectionRefused)),
+                (Some(own_addresses), true, None),
+                (Some(own_addresses), false, Some(ErrorKind::ConnectionRefused)),
                 (Some(""), false, Some(ErrorKind::TimedOut)),
                 (None, false, Some(ErrorKind::ConnectionRefused)),
             ] {
                 let route = ServiceRoute {
                     endpoints: Vec::from_iter(has_endpoint.then(|| endpoint("10.42.0.2", "a"))),
-                    planned_gap: exempt
-                        .map(|client| service_route::Gap { exempt_clients: vec![client.into()], ..Default::default() }),
+                    planned_gap: exempt.map(|clients| service_route::Gap {
+                        exempt_clients: clients.split(' ').map(str::to_owned).collect(),
+                        ..Default::default()
+                    }),
                     forwards_all_ports: true,
                     ..service("s 80 30001", 9)
                 };
@@ -716,11 +718,11 @@ mod tests {
 
                 let waits = expected == Some(ErrorKind::TimedOut);
                 let limit = if waits { Duration::from_millis(100) } else { Duration::from_secs(60) };
-                for port in [80, 30_001, 8] {
-                    let to = SocketAddrV4::new(own_address.parse().expect("an address"), port);
+                for frontend in ["10.43.0.9:80", "10.43.0.9:8", "10.42.0.1:30001"] {
+                    let to: SocketAddrV4 = frontend.parse().expect("an address");
                     let outcome = TcpStream::connect_timeout(&to.into(), limit).err().map(|error| error.kind());
-                    assert_eq!(outcome, expected, "{exempt:?} {has_endpoint} {port}");
-                    assert_eq!(routing.waiting().get((to, to)).is_some(), waits, "{exempt:?} {has_endpoint} {port}");
+                    assert_eq!(outcome, expected, "{exempt:?} {has_endpoint} {to}");
+                    assert_eq!(routing.waiting().get((to, to)).is_some(), waits, "{exempt:?} {has_endpoint} {to}");
                 }
             }
         });

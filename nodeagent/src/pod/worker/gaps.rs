@@ -63,17 +63,24 @@ impl AwaitedListener {
 
 /// The pod's ports to which the Service leads, as far as they are known.
 fn target_ports(pod: &Pod, service: &ServiceRoute) -> Vec<u16> {
-    if service.forwards_all_ports {
-        return pod.spec().containers.iter().flat_map(declared_ports).collect();
+    let declared: Vec<u16> = pod.spec().containers.iter().flat_map(declared_ports).collect();
+    let gap = match &service.planned_gap {
+        Some(gap) if !service.forwards_all_ports => gap,
+        _ => return declared,
+    };
+
+    let mut ports: Vec<u16> = gap.target_ports.iter().filter_map(|number| u16::try_from(*number).ok()).collect();
+    // After a rollback, the Service's number may belong to another revision.
+    if !ports.iter().all(|port| declared.contains(port)) {
+        ports.extend(declared);
     }
 
-    let Some(gap) = &service.planned_gap else { return Vec::new() };
-    let numbered = gap.target_ports.iter().filter_map(|number| u16::try_from(*number).ok());
     let named = pod
         .serving_ports()
         .filter(|port| gap.target_port_names.contains(&port.name))
         .filter_map(|port| u16::try_from(port.container_port).ok());
-    numbered.chain(named).collect()
+    ports.extend(named);
+    ports
 }
 
 impl Worker {
@@ -164,11 +171,15 @@ mod tests {
         let gap = Gap { target_ports: vec![9], target_port_names: vec!["http".into()], ..Gap::default() };
         let plain = json!({"name": "app"});
         let declaring = json!({"name": "app", "ports": [{"name": "http", "containerPort": 80}, {"containerPort": 81}]});
+        let matching = json!({"name": "app", "ports": [{"containerPort": 9}, {"containerPort": 81}]});
+        let named = json!({"name": "app", "ports": [{"containerPort": 9}, {"name": "http", "containerPort": 80}]});
         let probed = json!({"name": "app", "readinessProbe": {}});
 
         for (container, forwards_all_ports, had_listener, expected) in [
             (&plain, false, None, Some(Ports(vec![9]))),
-            (&declaring, false, Some(true), Some(Ports(vec![9, 80]))),
+            (&declaring, false, Some(true), Some(Ports(vec![9, 80, 81]))),
+            (&matching, false, None, Some(Ports(vec![9]))),
+            (&named, false, None, Some(Ports(vec![9, 80]))),
             (&declaring, false, Some(false), None),
             (&probed, false, Some(true), None),
             (&declaring, true, None, Some(Ports(vec![80, 81]))),
