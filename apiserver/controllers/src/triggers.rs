@@ -11,7 +11,7 @@ use minipod_proto::{
 use crate::{
     ClusterView,
     collector::{self, FOREGROUND, ORPHAN},
-    deployment::{WatchedSets, target_port_triggers},
+    deployment::{PortTriggers, WatchedSets},
     endpoints, image_updates,
     job::TRACKING,
     quota,
@@ -54,6 +54,7 @@ pub struct Triggers {
     selectors: SelectorIndex,
     sources: SourceIndex,
     releases: WatchedSets,
+    target_ports: PortTriggers,
 }
 
 impl Triggers {
@@ -122,7 +123,7 @@ impl Triggers {
         tasks.extend(endpoints::triggers::after(view, kind, before, after));
         tasks.extend(sleep::triggers::after(view, kind, before, after, has_new_spec));
         tasks.extend(self.sources.after(kind, before, after, has_new_spec));
-        tasks.extend(target_port_triggers(view, kind, before, after, has_new_spec));
+        tasks.extend(self.target_ports.after(view, kind, before, after, has_new_spec));
         tasks.extend(self.releases.after(kind, before, after));
         collect(view, kind, (before, after), &mut tasks);
         tasks

@@ -49,7 +49,7 @@ use minipod_proto::{
 };
 use minipod_volume_binding::writers::ALLOW_OVERLAP;
 use port_record::PortRecorder;
-pub(crate) use port_record::triggers as target_port_triggers;
+pub(crate) use port_record::PortTriggers;
 pub use preflight::NextPod;
 pub use records::RECORDS;
 use records::{DeploymentRecords, StoredReplicaSet};

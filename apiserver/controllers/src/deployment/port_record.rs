@@ -4,6 +4,8 @@
 //! port, the change is part of a rollout, and those pods keep their former target. Otherwise it is a correction, which
 //! they follow.
 
+use std::{cell::LazyCell, collections::BTreeSet};
+
 use minipod_api_types::{IntOrString, Service, ServicePort, TypedObject};
 use minipod_decisions::{
     sleep::{selects, services_of},
@@ -129,46 +131,58 @@ fn kept_event(set: &str, service: &str, port: &ServicePort, kept: i64) -> (&'sta
     ("TargetPortKept", message)
 }
 
-/// The Deployments whose records a Service's new spec may change, and the Services that a changed record concerns.
-pub(crate) fn triggers(
-    view: &dyn ClusterView,
-    kind: Kind,
-    before: Option<&Object>,
-    after: Option<&Object>,
-    has_new_spec: bool,
-) -> Vec<ControllerTask> {
-    let mut tasks = Vec::new();
-    for state in before.into_iter().chain(after) {
-        match kind {
-            Kind::Service if has_new_spec => tasks.extend(deployments_behind(state, view)),
-            Kind::ReplicaSet if record_of(before) != record_of(after) => {
-                let record = RecordedPorts::read(state.meta()).ok().flatten().unwrap_or_default();
-                let keys = record.services().map(|name| format!("{}/{name}", state.meta().namespace));
-                tasks.extend(keys.map(|key| ControllerTask::Control(Kind::Service, key)));
+/// Maps a Service's new spec to the Deployments behind it, and a changed record to its Services.
+#[derive(Default)]
+pub(crate) struct PortTriggers {
+    /// The keys of the Deployments that record ports. Without one, a Service's change reads nothing here.
+    deployments: BTreeSet<String>,
+}
+
+impl PortTriggers {
+    pub fn after(
+        &mut self,
+        view: &dyn ClusterView,
+        kind: Kind,
+        before: Option<&Object>,
+        after: Option<&Object>,
+        has_new_spec: bool,
+    ) -> Vec<ControllerTask> {
+        let mut tasks = Vec::new();
+        for state in before.into_iter().chain(after) {
+            match kind {
+                Kind::Deployment if after.is_some_and(|deployment| records_ports(deployment.meta())) => {
+                    self.deployments.insert(state.key());
+                }
+                Kind::Deployment => {
+                    self.deployments.remove(&state.key());
+                }
+                Kind::Service if has_new_spec => tasks.extend(self.deployments_behind(state, view)),
+                Kind::ReplicaSet if record_of(before) != record_of(after) => {
+                    let record = RecordedPorts::read(state.meta()).ok().flatten().unwrap_or_default();
+                    let keys = record.services().map(|name| format!("{}/{name}", state.meta().namespace));
+                    tasks.extend(keys.map(|key| ControllerTask::Control(Kind::Service, key)));
+                }
+                _ => {}
             }
-            _ => {}
         }
+
+        tasks
     }
 
-    tasks
+    fn deployments_behind(&self, service: &Object, view: &dyn ClusterView) -> Vec<ControllerTask> {
+        // `0` is the character after `/`.
+        let namespace = &service.meta().namespace;
+        let neighbours = self.deployments.range(format!("{namespace}/")..format!("{namespace}0"));
+
+        let service = LazyCell::new(|| Service::of(service));
+        neighbours
+            .filter_map(|key| StoredDocument::of(view.get(Kind::Deployment, key)?))
+            .filter(|deployment| selects(&service, deployment))
+            .map(|deployment| ControllerTask::Control(Kind::Deployment, deployment.object.key()))
+            .collect()
+    }
 }
 
 fn record_of(set: Option<&Object>) -> Option<&String> {
     set?.meta().annotations.get(TARGET_PORTS)
-}
-
-fn deployments_behind(service: &Object, view: &dyn ClusterView) -> Vec<ControllerTask> {
-    let mut deployments = view.list(Kind::Deployment, &service.meta().namespace);
-    deployments.retain(|deployment| records_ports(deployment.meta()));
-    if deployments.is_empty() {
-        return Vec::new();
-    }
-
-    let service = Service::of(service);
-    deployments
-        .into_iter()
-        .filter_map(StoredDocument::of)
-        .filter(|deployment| selects(&service, deployment))
-        .map(|deployment| ControllerTask::Control(Kind::Deployment, deployment.object.key()))
-        .collect()
 }

@@ -492,7 +492,8 @@ impl Table {
 /// Chain `prerouting`: NAT comes before the kernel's own check for packets from other machines to 127.0.0.1.
 ///
 /// Chain `outsiders`: blocks access to cluster IPs for packets that an encrypted node has marked as coming from outside
-/// the cluster.
+/// the cluster. It also sends the [resets](super::resets), before NAT: with `br_netfilter`, a reset for a pod leaves
+/// through the bridge untranslated, so it must have the Service's address from the start.
 ///
 /// Chain `asleep`: the first packet of a connection to a workload that is scaled to zero, or in a planned gap, waits in
 /// the agent's queue, and then passes `frontends` again. The same lookup finds either a backend or the queue, so no
@@ -528,6 +529,7 @@ fn rules(layout: &NetworkLayout) -> String {
     chain outsiders {{
         type filter hook prerouting priority {OUTSIDER_PRIORITY}; policy accept;
         meta mark & {OUTSIDER_MARK} != 0 ip daddr @cluster_ips drop
+        ct mark & {RESET_MASK} == {RESET_MARK} ct direction original goto refuse
     }}
     chain prerouting {{
         type nat hook prerouting priority -99; policy accept;
@@ -557,7 +559,6 @@ fn rules(layout: &NetworkLayout) -> String {
     chain refuse_forward {{
         type filter hook forward priority filter; policy accept;
         ct state new ip daddr @cluster_ips goto refuse
-        ct mark & {RESET_MASK} == {RESET_MARK} ct direction original goto refuse
     }}
     chain refuse_output {{
         type filter hook output priority filter; policy accept;
