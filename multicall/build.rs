@@ -21,7 +21,13 @@ pub fn main() {
     // would add to the memory use of every daemon.
     if variable("PROFILE") == "release" && links_with_lld() {
         println!("cargo:rustc-link-arg-bins=-Wl,--icf=all");
-        order_code();
+        // The package for `cargo install` omits the linker script. Its build has another profile, and may have other
+        // versions of the dependencies.
+        let script = Path::new(&variable("CARGO_MANIFEST_DIR")).join("code-order.ld");
+        if script.exists() {
+            order_code(&script);
+            merge_constants();
+        }
         // Packed relocations (RELR) make the binary about 2 MB smaller.
         if glibc_version().is_some_and(|version| version >= GLIBC_WITH_PACKED_RELOCATIONS) {
             println!("cargo:rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
@@ -30,18 +36,22 @@ pub fn main() {
 }
 
 /// Groups the functions that an idle cluster runs; see docs/design/code-order.md.
-fn order_code() {
-    let script = Path::new(&variable("CARGO_MANIFEST_DIR")).join("code-order.ld");
-    // The package for `cargo install` omits the linker script, whose patterns fit only the workspace's release profile.
-    if script.exists() {
-        println!("cargo:rerun-if-changed={}", script.display());
-        println!("cargo:rustc-link-arg-bins=-T{}", script.display());
-    }
+fn order_code(script: &Path) {
+    println!("cargo:rerun-if-changed={}", script.display());
+    println!("cargo:rustc-link-arg-bins=-T{}", script.display());
 
     println!("cargo:rerun-if-env-changed={LINKER_MAP}");
     if let Ok(map) = std::env::var(LINKER_MAP) {
         println!("cargo:rustc-link-arg-bins=-Wl,--no-demangle,-Map={map}");
     }
+}
+
+/// Merges identical read-only data, and thus the functions that differ only in their copy of it. That saves 5 MB.
+/// `cargo xtask dist` checks which variables have lost their own address.
+fn merge_constants() {
+    println!("cargo:rustc-link-arg-bins=-Wl,--ignore-data-address-equality");
+    // mimalloc tells this from its twin by its address.
+    println!("cargo:rustc-link-arg-bins=-Wl,--keep-unique=_mi_theap_empty_wrong");
 }
 
 /// The version of glibc that is linked into the binary. Unknown when cross-compiling.

@@ -6,6 +6,7 @@
 
 pub mod checksums;
 mod licences;
+mod merged_data;
 mod sbom;
 mod tree;
 
@@ -107,6 +108,10 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     let is_quick = request.programs.is_some();
     let programs = request.programs.unwrap_or_else(|| platform.programs_dir(Profile::Release));
     let release = Release { platform, programs, version, to, work, is_quick, publisher: request.publisher };
+
+    if !release.is_quick {
+        merged_data::check(platform, &release.programs)?;
+    }
 
     // An earlier run may have left the directory.
     let _ = fs::remove_dir_all(&release.work);
