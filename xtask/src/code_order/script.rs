@@ -45,7 +45,8 @@ pub fn make(map: &str, have_run: &BTreeSet<&str>) -> Result<String, String> {
     let mut size = CodeSize { total_bytes: text_bytes(map), ordered_bytes: 0 };
     for (name, sections) in sections_by_crate(map, have_run) {
         let mut patterns = Vec::new();
-        size.ordered_bytes += add_patterns(Vec::from_iter(&sections), TEXT.len(), &mut patterns);
+        add_patterns(Vec::from_iter(&sections), TEXT.len(), &mut patterns);
+        size.ordered_bytes += matched_bytes(&sections, &patterns);
         if !patterns.is_empty() {
             entries.push_str(&wrapped(format!("*lib{name}-*("), &patterns));
         }
@@ -113,27 +114,35 @@ fn crate_of(file: &str) -> Option<&str> {
     Some(archive.strip_prefix("lib")?.split_once('-')?.0)
 }
 
-/// Adds the shortest prefixes, of at least `length` characters, that cover the sections that have run. Returns the
-/// size of all sections that they match.
-fn add_patterns<'a>(sections: Vec<&'a Section>, length: usize, patterns: &mut Vec<&'a str>) -> u64 {
+/// Adds the shortest prefixes, of at least `length` characters, that cover the sections that have run.
+fn add_patterns<'a>(sections: Vec<&'a Section>, length: usize, patterns: &mut Vec<&'a str>) {
     let mut groups = BTreeMap::<&str, Vec<&Section>>::new();
     for section in sections {
         groups.entry(section.name.get(..length).unwrap_or(&section.name)).or_default().push(section);
     }
 
-    let mut matched_bytes = 0;
     for (start, group) in groups.into_iter().filter(|(_, group)| group.iter().any(|section| section.has_run)) {
         let unused_bytes: u64 = group.iter().filter(|section| !section.has_run).map(|section| section.bytes).sum();
         let is_whole_name = start.len() < length;
         if unused_bytes <= SLACK_BYTES || is_whole_name || length >= LONGEST_PATTERN {
             patterns.push(start);
-            matched_bytes += group.iter().map(|section| section.bytes).sum::<u64>();
         } else {
-            matched_bytes += add_patterns(group, length + 1, patterns);
+            add_patterns(group, length + 1, patterns);
         }
     }
+}
 
-    matched_bytes
+/// The size of the sections that the linker takes for these patterns. To it, a `*` also stands for more than a hash.
+fn matched_bytes(sections: &[Section], patterns: &[&str]) -> u64 {
+    let patterns: Vec<Vec<&str>> = patterns.iter().map(|pattern| pattern.split('*').collect()).collect();
+    let is_matched = |section: &&Section| patterns.iter().any(|parts| has_parts(&section.name, parts));
+    sections.iter().filter(is_matched).map(|section| section.bytes).sum()
+}
+
+/// Whether a name begins with the first part, and has the others after it in this order.
+fn has_parts(name: &str, parts: &[&str]) -> bool {
+    let Some(rest) = name.strip_prefix(parts[0]) else { return false };
+    parts[1..].iter().try_fold(rest, |rest, part| Some(rest.split_once(part)?.1)).is_some()
 }
 
 fn wrapped(mut text: String, patterns: &[&str]) -> String {
@@ -165,6 +174,14 @@ mod tests {
         a010 a010   10  1     _RNvCseeeeeeeeeee_4cold1a
         a020 a020   10 16 /usr/lib/libc.a(malloc.o):(.text)
         a020 a020   10  1     malloc";
+
+    #[test]
+    fn a_wildcard_also_matches_across_another_crates_name() {
+        for (name, is_matched) in [("_RCs*_1a", true), ("_RCs*_1bCs*_1a", true), ("_RCs*_1b", false), ("Cs*_1a", false)]
+        {
+            assert_eq!(has_parts(name, &["_RCs", "_1a"]), is_matched, "{name}");
+        }
+    }
 
     #[test]
     fn patterns_cover_the_functions_that_have_run_and_have_no_hash() {
