@@ -1,6 +1,6 @@
 /* Made by `cargo xtask code-order`; docs/design/code-order.md has the reasons. Each entry has a crate, and the
    beginnings of the names of its functions that run in a quiet cluster. A pattern without a match does no harm. */
-/* Bytes of code in the profiled binary, in all and ordered: 57893651 22099837 */
+/* Bytes of code in the profiled binary, in all and ordered: 57893651 24515860 */
 OVERWRITE_SECTIONS { .text : {
 minipod_code_start = .;
 *libaddr2line-*( .text*)
