@@ -229,7 +229,7 @@ fn an_object_stays_listed_and_is_marked_while_a_namesake_lacks_a_part_of_it() {
     data.store(&object(Kind::PersistentVolume, "n0", "", "spec: {hostPath: {path: /other}}"));
 
     let marked = data.set_aside().into_iter().filter(|entry| entry.has_namesake);
-    assert_eq!(Vec::from_iter(marked.map(|entry| entry.kind)), ["IngressClass", "PersistentVolume"]);
+    assert_eq!(Vec::from_iter(marked.map(|entry| entry.kind)), ["PersistentVolume", "IngressClass"]);
 }
 
 #[test]
