@@ -19,8 +19,22 @@ run_in_machine() {
     return $status
 }
 
+# With cgroup v1, a frozen process does not die until it is thawed, and would keep the machine from ending.
+shut_down() {
+    kill -KILL -1 2>/dev/null || true
+    for state in /sys/fs/cgroup/freezer/"$CGROUP"/*/freezer.state; do
+        if [ -e "$state" ]; then echo THAWED >"$state"; fi
+    done
+}
+
 # Prepares the machine. Argument: the directory with minipod's binaries.
 boot() {
+    if [ $$ != 1 ]; then
+        echo "boot needs the machine's namespaces: call run_in_machine first" >&2
+        exit 1
+    fi
+    trap shut_down EXIT
+
     mount -t tmpfs tmpfs /run
     mkdir /run/bin /run/recipe
     mount --bind "$1" /run/bin
