@@ -62,7 +62,8 @@ impl Project<'_> {
         assert_eq!(self.shell("cat /data/written"), "from the app\n");
 
         self.compose("down --volumes");
-        assert_eq!(self.user.minictl(&format!("get deployments,jobs,services,pvc -n {SHOP} -o name")), "");
+        let left = self.user.minictl(&format!("get deployments,jobs,services,pvc -n {SHOP} -o name"));
+        assert_eq!(left, "persistentvolumeclaim/project-paths", "only what stands for the mounted file stays");
 
         self.compose("up db");
         assert_eq!(self.shell("ls /data"), "");
