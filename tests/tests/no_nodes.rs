@@ -42,7 +42,9 @@ fn a_rootless_cluster_collects_garbage_and_finalizes_namespaces() {
 
     let printed = text(&output.stdout);
     assert!(output.status.success(), "{printed}{}", text(&output.stderr));
-    assert_eq!(printed, "serviceaccount/default\nservice/kubernetes\nneeds root\ncluster 0 is down\n");
+    // The cluster's number depends on the ports that other tests use.
+    let number = printed.trim_matches(|letter: char| !letter.is_ascii_digit());
+    assert_eq!(printed, format!("serviceaccount/default\nservice/kubernetes\nneeds root\ncluster {number} is down\n"));
     for place in ["run", "data"] {
         let left = fs::read_dir(dir.path().join(format!("minipod-{USER}/{place}"))).expect("the user's directory");
         assert_eq!(left.count(), 0, "{place}");
