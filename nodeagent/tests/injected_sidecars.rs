@@ -37,7 +37,7 @@ fn version(pod: &Pod, revision: i32, overlaps: bool) -> PodSidecar {
 }
 
 /// Waits for a state, restarting the agent if it dies. Returns whether it died.
-async fn survive_until(node: &mut Node, is_done: impl Fn(&Node) -> bool) -> bool {
+pub async fn survive_until(node: &mut Node, is_done: impl Fn(&Node) -> bool) -> bool {
     let has_died = wait_until_it_dies_or(node, &is_done).await;
     if has_died {
         node.start(&[]);

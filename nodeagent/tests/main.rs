@@ -21,6 +21,7 @@ mod hostile;
 mod image_pins;
 mod images;
 mod in_container;
+mod in_place;
 mod injected_sidecars;
 mod kubelet_dirs;
 mod levels;

@@ -4,7 +4,7 @@
 
 use crate::{
     disruption::DISRUPTION_TARGET,
-    resize, sleep,
+    in_place, resize, sleep,
     v1::{HistoryPosition, PodCondition, Time},
 };
 
@@ -59,12 +59,13 @@ pub fn went_back(node: &str, seen: &HistoryPosition, lost_pods: &[String]) -> St
 
 /// Pod conditions that only the node writes. The `sleep` condition marks an idle pod. If a report omits one of
 /// them, the condition no longer holds.
-const NODE_OWNED: [&str; 7] = [
+const NODE_OWNED: [&str; 8] = [
     "PodReadyToStartContainers",
     "Initialized",
     "Ready",
     "ContainersReady",
     ALL_RESTARTING,
+    in_place::REPLACING,
     resize::IN_PROGRESS,
     sleep::POD_CONDITION,
 ];

@@ -101,7 +101,7 @@ reasons! {
         NodeShutdown = "NodeShutdown",
         /// The pod's permitted run time without API server contact has expired.
         LeaseExpired = "LeaseExpired",
-        /// Another version of the injected sidecar has taken over.
+        /// Another version of the container has taken over, in a rollout of its Sidecar or an in-place update.
         Replaced = "Replaced",
         /// A user has restarted the container.
         Restarted = "Restarted",

@@ -30,8 +30,10 @@ pub const WATCH: &str = "minipod.dev/release-watch";
 /// The annotation that ends a rollout before its deadline: a JSON map from container names to seconds. A container that
 /// has run for that long without becoming ready, and whose probe keeps failing, fails the rollout.
 pub const UNHEALTHY_AFTER: &str = "minipod.dev/release-unhealthy-after";
+/// The annotation that asks for [in-place updates](crate::in_place): `true` or `false`.
+pub const IN_PLACE: &str = "minipod.dev/release-in-place";
 /// The annotations that enable and tune guarded rollouts.
-pub const SETTINGS: [&str; 4] = [RELEASE, IGNORES, BACK_WITH_CLAIMS, WATCH];
+pub const SETTINGS: [&str; 5] = [RELEASE, IGNORES, BACK_WITH_CLAIMS, WATCH, IN_PLACE];
 
 /// The Deployment annotation that holds its [`GuardVerdict`] in JSON. Only the controller can write it.
 pub const RECORD: &str = "minipod.dev/release-record";
@@ -58,6 +60,8 @@ pub struct GuardSettings {
     pub watch_s: u32,
     /// [`BACK_WITH_CLAIMS`].
     pub goes_back_with_claims: bool,
+    /// [`IN_PLACE`].
+    pub updates_in_place: bool,
 }
 
 impl GuardSettings {
@@ -68,14 +72,16 @@ impl GuardSettings {
         is_guarded(deployment).then(|| GuardSettings {
             watch_s: annotations.get(WATCH).and_then(|text| watch_s(text)).unwrap_or(DEFAULT_WATCH_S),
             goes_back_with_claims: annotations.get(BACK_WITH_CLAIMS).is_some_and(|text| text == "true"),
+            updates_in_place: annotations.get(IN_PLACE).is_some_and(|text| text == "true"),
         })
     }
 
-    /// Validation errors for the values of [`RELEASE`], [`WATCH`] and [`BACK_WITH_CLAIMS`].
+    /// Validation errors for the values of [`RELEASE`], [`WATCH`], [`BACK_WITH_CLAIMS`] and [`IN_PLACE`].
     #[must_use]
     pub fn problems(annotations: &BTreeMap<String, String>) -> Vec<Problem> {
         let mut problems = Vec::new();
-        for (name, allowed) in [(RELEASE, &[GUARDED][..]), (BACK_WITH_CLAIMS, &["true", "false"])] {
+        let booleans = &["true", "false"][..];
+        for (name, allowed) in [(RELEASE, &[GUARDED][..]), (BACK_WITH_CLAIMS, booleans), (IN_PLACE, booleans)] {
             let wrong = annotations.get(name).filter(|text| !allowed.contains(&text.as_str()));
             problems.extend(wrong.map(|text| Problem::not_supported(path_of(name), text, allowed)));
         }

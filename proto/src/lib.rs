@@ -30,6 +30,7 @@
 //! - [`retained_logs`] has the records of deleted pods with retained logs.
 //! - [`guarded_rollouts`] has the annotations and the result of guarded rollouts, which observe new pods and roll back on
 //!   failure.
+//! - [`in_place`] has the records of a pod whose containers such a rollout has replaced.
 //! - [`sleep`] has the annotations and conditions of workloads that sleep (scale to zero or pause while idle).
 //! - [`sleep_ignore`] has the annotations for the traffic that does not keep them awake.
 //! - `claims`, `volume_data`, `volume_work` and `data_kinds` cover PVCs, and moving, replicating and backing up their
@@ -72,6 +73,7 @@ pub mod host_paths;
 pub mod image_declarations;
 pub mod image_pins;
 pub mod images;
+pub mod in_place;
 pub mod injected_sidecars;
 pub mod ipv6_egress;
 mod json;

@@ -47,6 +47,7 @@ mod kept_files;
 mod one_writer;
 #[cfg(test)]
 mod pods_tests;
+mod pod_pool;
 mod previous_release;
 mod quota;
 #[cfg(test)]

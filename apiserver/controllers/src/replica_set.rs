@@ -8,6 +8,7 @@ use minipod_proto::{Kind, Resource, guarded_rollouts::READY_LIMIT, v1::Object};
 use crate::{
     Conditions, ControllerPlan, PlanContext, SharedObject, kept_files, one_writer,
     owner::{count, count_to_usize, creation_order},
+    pod_pool::PodPool,
     pods::{self, BURST, counts_as_ready, is_active, is_available},
     sleep::{self, SleepEffect},
     sources::{CopiesOfSet, pin_existing_pods, reconcile_pins},
@@ -65,6 +66,7 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
     };
     let copies = CopiesOfSet::of(set, context.view);
     let pins = reconcile_pins(set, context.view, plan);
+    let pool = if order.is_stopped { None } else { PodPool::of(set, context) };
     let may_create = present < wanted && !copies.has_pending_copy() && !sleep::awaits_predecessor(&owned);
     if may_create && !pods::waits_after_failures(&owned, context, plan) {
         if let Some(pins) = &pins
@@ -72,12 +74,14 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
         {
             kept_files::keep_on_recorded_nodes(&mut pod, set, context.view);
             let missing = count_to_usize(wanted - present).min(BURST);
-            let allowed = one_writer::limit_creation(&mut pod, missing, set, context, plan);
+            let missing = pool.as_ref().map_or(missing, |pool| pool.take_over(missing, &pod, plan));
+            let allowed = one_writer::limit_creation(&mut pod, missing, set, context, plan).min(missing);
             plan.create_pods(std::iter::repeat_n(Object::from(order.mark(pod)), allowed), &why);
         }
     } else if present > wanted {
+        let surplus = pool.as_ref().map_or(present - wanted, |pool| pool.limit_deletion(present - wanted, plan));
         pods::sort_for_deletion(&mut active);
-        plan.delete_pods(active.iter().map(|(pod, _)| *pod).take(count_to_usize(present - wanted).min(BURST)), &why);
+        plan.delete_pods(active.iter().map(|(pod, _)| *pod).take(count_to_usize(surplus).min(BURST)), &why);
     } else {
         copies.replace_affected_pods(&owned, context.view, plan);
     }

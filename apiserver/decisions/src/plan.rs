@@ -106,6 +106,8 @@ pub enum PlannedWrite {
     Status(Object),
     /// Sets the replicas of a workload through its subresource `scale`.
     Scale(ObjectRef, i32),
+    /// Moves a pod to another ReplicaSet in place. Admission treats it as the creation of a pod.
+    Revise(Box<crate::in_place::PodRevision>),
     /// Changes the metadata.
     Change(ObjectRef, MetadataChange),
     /// Deletes the object.

@@ -7,6 +7,7 @@ use minipod_kube_schema::defaults;
 use minipod_proto::{
     Kind, Phase, Resource,
     container_exits::has_completed,
+    in_place,
     v1::{Object, ObjectMeta, Pod, Time},
 };
 use serde_json::{Value as Json, json};
@@ -87,9 +88,10 @@ pub fn is_ready(pod: &Pod) -> bool {
     pod.condition_true("Ready")
 }
 
-/// Whether a pod counts among its workload's ready replicas: it serves, or its containers have done their work.
+/// Whether a pod counts among its workload's ready replicas: it serves, or its containers have done their work. It
+/// does not while it still runs the containers of its previous revision.
 pub fn counts_as_ready(pod: &Pod) -> bool {
-    is_ready(pod) || has_completed(pod)
+    !in_place::is_pending(pod) && (is_ready(pod) || has_completed(pod))
 }
 
 fn ready_since(pod: &Pod) -> Option<Time> {
@@ -99,6 +101,10 @@ fn ready_since(pod: &Pod) -> Option<Time> {
 /// Whether a pod has been ready for `min_ready_s`, or has completed. If the pod is ready but not yet for long enough,
 /// this requests a new plan for the time when it becomes available.
 pub fn is_available(pod: &Pod, min_ready_s: i64, context: &PlanContext, plan: &mut ControllerPlan) -> bool {
+    if in_place::is_pending(pod) {
+        return false;
+    }
+
     let Some(ready) = ready_since(pod) else { return has_completed(pod) };
     // That time is from the node's clock. If it is far ahead, the pod's creation is the last time that is known.
     let since = [ready].into_iter().chain(pod.meta().creation_timestamp).find(|time| !context.is_ahead(*time));

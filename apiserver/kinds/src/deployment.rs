@@ -12,6 +12,7 @@ use minipod_proto::{
     Kind,
     annotation_record::AnnotationRecord,
     guarded_rollouts::{self, GuardSettings, IGNORES, READY_LIMIT, RECORD, RELEASE, SETTINGS},
+    in_place::POD_POOL,
     names,
     problem::{Problem, near},
 };
@@ -29,7 +30,7 @@ impl Strategy for DeploymentStrategy {
         immutable: &["spec.selector"],
         status_metadata: &[MetadataField::Annotations, MetadataField::Finalizers],
         // `kubectl rollout undo` sends the server-managed annotations of a ReplicaSet too.
-        server_annotations: &[RECORD, READY_LIMIT, COPIES, DESIRED, PINS, SERVED, TARGET_PORTS],
+        server_annotations: &[RECORD, READY_LIMIT, COPIES, DESIRED, PINS, SERVED, TARGET_PORTS, POD_POOL],
         ..KindProperties::DEFAULT
     };
 

@@ -158,8 +158,22 @@ pub async fn of_node(registry: &Registry, tunnels: &Tunnels, key: &str, containe
 
     // The container may restart at any moment. If it has a previous run, that run shows the failure.
     let current = timeout_at(deadline, of_run(tunnels, pod, container, false)).await.ok().flatten();
+    if is_first_run_of_revision(pod, container) {
+        return current.unwrap_or_default();
+    }
+
     let previous = timeout_at(deadline, of_run(tunnels, pod, container, true)).await.ok().flatten();
     previous.or(current).unwrap_or_default()
+}
+
+/// Whether the container's previous run belongs to the time before an in-place update.
+fn is_first_run_of_revision(pod: &Pod, container: &str) -> bool {
+    let statuses = pod.status().init_container_statuses.iter().chain(&pod.status().container_statuses);
+    pod.spec().in_place_update().is_some()
+        && statuses.filter(|status| status.name == container && status.waiting_reason().is_none()).any(|status| {
+            let previous = status.last_state.as_ref().and_then(|state| state.terminated.as_ref()?.details);
+            previous.is_some_and(|details| details.settled_runs >= status.restart_count)
+        })
 }
 
 fn tail_request(namespace: &str, pod: &str, container: &str, previous: bool) -> LogsRequest {

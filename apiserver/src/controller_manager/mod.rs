@@ -13,6 +13,7 @@
 mod autoscalers;
 mod built_in;
 mod failed_rollouts;
+mod in_place;
 mod node_queries;
 mod orphaning;
 mod pending_queries;

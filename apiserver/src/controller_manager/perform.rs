@@ -112,7 +112,7 @@ impl Controllers {
     /// `NotFound` counts as an error only for a creation.
     async fn write_all(&self, writes: Vec<PlannedWrite>, observer: &Observer) -> Vec<(bool, ApiError)> {
         let one = |write: PlannedWrite| async move {
-            let is_creation = matches!(write, PlannedWrite::Create(_));
+            let is_creation = matches!(write, PlannedWrite::Create(_) | PlannedWrite::Revise(_));
             let error = self.write(write, observer).await.err()?;
             (is_creation || !matches!(error, ApiError::NotFound { .. })).then_some((is_creation, error))
         };
@@ -124,6 +124,7 @@ impl Controllers {
             PlannedWrite::Create(object) => self.create(object, observer).await,
             PlannedWrite::Update(object) => self.replace(object, Subresource::None, observer).await,
             PlannedWrite::Status(object) => self.replace(object, Subresource::Status, observer).await,
+            PlannedWrite::Revise(revision) => Box::pin(self.revise_pod(&revision)).await,
             PlannedWrite::Scale(workload, replicas) => {
                 let resource =
                     self.chain.extensions.scalable(workload.kind, &workload.key).map_err(ApiError::invalid_request)?;

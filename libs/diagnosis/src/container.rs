@@ -14,7 +14,9 @@ use crate::{
     pod::{GRACE_S, explain_creation},
     references::missing_environment,
     startup_allowance_s,
-    status::{changed_at, is_init, last_transition, latest, must_keep_running, started_at, terminations},
+    status::{
+        changed_at, is_init, last_replacement, last_transition, latest, must_keep_running, started_at, terminations,
+    },
 };
 
 /// Diagnoses each container except ephemeral ones: the pod's own first, then its injected sidecars.
@@ -88,6 +90,8 @@ impl<'a> Subject<'a> {
             return self.with(Cause::Stopped);
         }
 
+        // A proxy fails its probe while the app behind it is being replaced.
+        let started = latest([Some(started), last_replacement(self.pod)]).unwrap_or(started);
         let diagnosis = if is_init(self.pod, &self.spec) {
             self.with(Cause::InitRunning)
         } else if !must_keep_running(self.pod, &self.spec) {

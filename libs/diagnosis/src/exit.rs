@@ -31,7 +31,8 @@ pub struct ExitDetails {
     pub killed_for: Option<FailedProbe>,
     /// Whether the node has stopped a container that had not failed.
     pub is_stopped: bool,
-    /// The number of runs up to the last [`RunOutcome::Planned`], plus the later ones that a user has restarted.
+    /// The number of runs up to the last [`RunOutcome::Planned`] or in-place update, plus the later ones that a user
+    /// has restarted.
     pub settled_runs: u32,
 }
 
@@ -155,10 +156,16 @@ pub fn crash_of<'a>(
 
         let is_down = age == 0 && started_at(status).is_none();
         let settled_runs = run.details.map_or(0, |details| details.settled_runs);
+        let exits = i64::from(status.restart_count) + i64::from(is_down) - i64::from(settled_runs);
+        // The crash belongs to an earlier revision of the pod, or a user has started the container since.
+        if settled_runs > 0 && exits <= 0 && !stays_exited {
+            return None;
+        }
+
         let crash = Crash {
             exit: exit_of(pod, spec, end),
             restarts: status.restart_count,
-            exits: (i64::from(status.restart_count) + i64::from(is_down) - i64::from(settled_runs)).max(1),
+            exits: exits.max(1),
             is_backing_off: status.waiting_reason().is_some_and(WaitingReason::is_restart_back_off) && !is_short_delay,
             stays_exited,
         };

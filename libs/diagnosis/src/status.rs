@@ -71,6 +71,14 @@ pub(crate) fn last_transition(pod: &Pod) -> Option<Time> {
     latest(conditions.into_iter().chain([pod.meta().creation_timestamp]))
 }
 
+/// The latest start of a container that the pod's last in-place update has changed. While one of them is between two
+/// runs, it is the time at which the pod lost its readiness.
+pub(crate) fn last_replacement(pod: &Pod) -> Option<Time> {
+    let update = pod.spec().in_place_update()?;
+    let changed = own_containers(pod).filter(|(container, _)| update.changes(&container.name));
+    latest(changed.map(|(_, status)| started_at(status).or_else(|| changed_at(pod, "Ready"))))
+}
+
 pub(crate) fn latest(times: impl IntoIterator<Item = Option<Time>>) -> Option<Time> {
     times.into_iter().flatten().max_by_key(Time::unix_ms)
 }

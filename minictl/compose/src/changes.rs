@@ -5,11 +5,14 @@ use std::collections::BTreeSet;
 use minictl_core::{fields, objects};
 use minipod_api_types::image_pins::ImagePins;
 use minipod_api_types::{Deployment, Service};
-use minipod_compose::{ComposePlan, DeclaredClaim, FINGERPRINT_ANNOTATION, PlannedService, PlannedUpload, object_name};
+use minipod_compose::{
+    ComposePlan, DeclaredClaim, FINGERPRINT_ANNOTATION, PlannedService, PlannedUpload, object_name, real_files,
+};
 use minipod_compose_file::DependencyCondition;
 use minipod_proto::annotation_record::RecordError;
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, Resource, claims, templates};
+use minipod_volume_binding::writers;
 
 use super::closing::PortClosing;
 use super::scope::ProjectScope;
@@ -20,6 +23,8 @@ pub struct ServiceSelection {
     names: BTreeSet<String>,
     /// Whether the command line specifies no services.
     is_whole_project: bool,
+    /// The services that the command line specifies.
+    named: Vec<String>,
 }
 
 impl ServiceSelection {
@@ -38,7 +43,13 @@ impl ServiceSelection {
         ServiceSelection {
             names: chosen.map(|service| service.name.clone()).collect(),
             is_whole_project: named.is_empty(),
+            named: named.to_vec(),
         }
+    }
+
+    /// The containers of the named services, by which a pod's other services can be left alone.
+    pub fn named_containers(&self) -> BTreeSet<String> {
+        self.named.iter().map(|name| object_name(name)).collect()
     }
 
     /// Whether a resource used by the services `users` is needed. An empty list means the whole project.
@@ -244,7 +255,11 @@ pub fn claims_of(workload: &Object) -> BTreeSet<String> {
 
 /// Whether a group takes over the name or the data of a removed workload. A renamed database must not run twice.
 fn supersedes(group: &ServiceGroup, obsolete: &Object) -> bool {
-    group.workload.meta().name == obsolete.meta().name || !group.claims.is_disjoint(&claims_of(obsolete))
+    let pod = templates::pod_of(obsolete).unwrap_or_default();
+    let only_reads_files = !real_files::of_pod(&pod).is_empty() && writers::written_by(&pod).next().is_none();
+    let shares_data = !only_reads_files && !group.claims.is_disjoint(&claims_of(obsolete));
+
+    group.workload.meta().name == obsolete.meta().name || shares_data
 }
 
 /// Whether a Deployment asks for no pods.

@@ -16,6 +16,7 @@ use minipod_proto::{Resource, container_exits};
 use serde::{Deserialize, Serialize};
 
 use crate::paths::{Paths, PodPaths};
+use crate::pod::record::is_zero;
 use crate::volumes::VolumeError;
 use crate::volumes::removal::remove_tree;
 
@@ -34,6 +35,9 @@ struct LayerOrigin {
     /// Nothing flushes a layer that is in use, so a crash of the machine can leave it in any state. Empty once the
     /// layer is known to be on disk.
     boot_id: String,
+    /// A container that is replaced in place is a new one, as in Docker, even if it has the same image.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    version: i64,
 }
 
 impl LayerOrigin {
@@ -60,7 +64,8 @@ pub struct PodLayers<'a> {
 }
 
 impl PodLayers<'_> {
-    /// Gives a run, whose directories exist, the container's last layer, if it is intact and of the same image.
+    /// Gives a run, whose directories exist, the container's last layer, if it is intact and of the same image
+    /// and version.
     ///
     /// # Errors
     /// When a layer cannot be moved.
@@ -69,6 +74,7 @@ impl PodLayers<'_> {
             self.adopt()?;
         }
 
+        let version = self.pod.spec().container_version(container);
         let next = self.paths.container(container, attempt);
         let previous = attempt.checked_sub(1).map(|previous| self.paths.container(container, previous).dir);
         let inherited = self.inherited(container);
@@ -76,6 +82,7 @@ impl PodLayers<'_> {
 
         if let Some((dir, origin)) = last
             && origin.image_id == image_id
+            && origin.version == version
             && self.is_intact(&origin)
         {
             // This replaces only an empty directory. Both errors mean that an earlier call has moved the layer.
@@ -85,7 +92,7 @@ impl PodLayers<'_> {
             }
         }
 
-        LayerOrigin { image_id: image_id.to_owned(), boot_id: self.boot_id.to_owned() }.write(&next.dir)?;
+        LayerOrigin { image_id: image_id.to_owned(), boot_id: self.boot_id.to_owned(), version }.write(&next.dir)?;
         remove_tree(&inherited)
     }
 
@@ -136,7 +143,8 @@ impl PodLayers<'_> {
         sync_file_system(&layers)?;
         for layer in subdirectories(&layers) {
             if let Some(origin) = LayerOrigin::read(&layer) {
-                LayerOrigin { boot_id: String::new(), ..origin }.write(&layer)?;
+                // The containers of the next pod have their first version.
+                LayerOrigin { boot_id: String::new(), version: 0, ..origin }.write(&layer)?;
             }
         }
 

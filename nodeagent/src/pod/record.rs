@@ -68,6 +68,9 @@ pub struct Record {
     /// continues.
     #[serde(rename = "watches", skip_serializing_if = "Observations::is_empty")]
     pub observations: Observations,
+    /// The generation of the last in-place update that the containers were reset for.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub in_place_generation: i64,
 }
 
 /// The hash of the record that was last written. The hasher's key is random, so a container cannot choose a termination
@@ -103,6 +106,9 @@ pub struct ContainerRecord {
     pub applied: Option<Resources>,
     /// The image's reference in the manifest when the newest run was started.
     pub started_from: String,
+    /// The container's version when the newest run was started.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub started_version: i64,
     /// When the container may start again, in milliseconds on the boot clock.
     pub retry_ms: u64,
     /// The length of the current restart delay, in milliseconds.
@@ -115,6 +121,11 @@ pub struct ContainerRecord {
     /// See [`AlwaysZero`].
     #[serde(skip_deserializing)]
     pub path_ids: AlwaysZero,
+}
+
+/// Keeps the fields of in-place updates out of the files of other pods.
+pub(super) fn is_zero(number: &i64) -> bool {
+    *number == 0
 }
 
 impl ContainerRecord {
@@ -199,6 +210,7 @@ impl Record {
             observed.pending_kill.clone_from(&container.pending_kill);
             observed.applied = container.applied;
             observed.started_from.clone_from(&container.started_from);
+            observed.started_version = container.started_version;
             observed.injected.clone_from(&container.injected);
             observed.backoff = container.backoff;
             observed.backoff_ms = container.backoff_ms;
@@ -228,6 +240,7 @@ impl Record {
             record.injected.clone_from(&container.injected);
             record.applied = container.applied;
             record.started_from.clone_from(&container.started_from);
+            record.started_version = container.started_version;
             (record.retry_ms, record.backoff_ms, record.backoff) =
                 (container.retry_ms, container.backoff_ms, container.backoff);
         }

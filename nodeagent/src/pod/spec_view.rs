@@ -30,6 +30,7 @@ pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
         name: container.name.clone(),
         kind: Kind::Debug,
         image: container.image.clone(),
+        version: 0,
         restart: RestartPolicy::Never,
         rules: Vec::new(),
         exit_policy: None,
@@ -43,6 +44,7 @@ pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
     let mut containers: Vec<ContainerSpecView> =
         init.chain(spec.containers.iter().map(app_view)).chain(debug).collect();
     for container in &mut containers {
+        container.version = spec.container_version(&container.name);
         container.resources = container.resources.with_inherited_pod_limits(spec);
         if container.restart == RestartPolicy::Always {
             container.exit_policy = exit_policies.get(&container.name).copied();
@@ -123,6 +125,7 @@ fn spec_view(container: &Container, kind: Kind, restart: RestartPolicy) -> Conta
         name: container.name.clone(),
         kind,
         image: container.image.clone(),
+        version: 0,
         restart,
         rules: rules(container),
         exit_policy: None,

@@ -5,6 +5,7 @@
 pub mod account;
 pub mod backup_snapshot;
 pub mod claims;
+pub mod configuration;
 pub mod disk;
 pub mod external;
 pub mod failed_disk;
@@ -180,7 +181,7 @@ pub struct VolumeInputs<'a> {
 }
 
 /// The inputs for writing a volume's generated files: `pod_context`, `writing` and `users` of [`VolumeInputs`].
-type WriteInputs<'a> = (&'a PodContext, &'a Mutex<()>, Option<IdRange>);
+pub type WriteInputs<'a> = (&'a PodContext, &'a Mutex<()>, Option<IdRange>);
 
 /// Whether the volume is in memory. In a pod with its own user namespace, only volumes on disk need an idmapped mount:
 /// their files have the owner ids that the pod sees. Files in memory already have the corresponding host ids.
@@ -290,8 +291,7 @@ pub fn prepare_each<'a>(
         }
 
         if projection::is_projection(volume) {
-            generated::make_dir(paths, &dir, users)?;
-            write_files(pod, volume, &dir, (pod_context, writing, users))?;
+            configuration::write(pod, volume, paths, (pod_context, writing, users))?;
         } else {
             prepare_empty_dir(volume, &dir, (fs_group(pod), users), || default_tmpfs_size(pod, pod_context))?;
         }
@@ -312,7 +312,7 @@ pub fn refresh(
     let mut errors = Vec::new();
     for volume in pod.spec().ordinary_volumes().filter(|volume| projection::is_projection(volume)) {
         let dir = paths.volume(&volume.name);
-        if publish::is_published(&dir) {
+        if publish::is_published(&dir) && !configuration::is_held(pod, volume) {
             errors.extend(write_files(pod, volume, &dir, (pod_context, writing, users)).err());
         }
     }

@@ -28,7 +28,7 @@ pub use self::{
     meta::MAX_ANNOTATION_BYTES,
     ratchet::ratchet,
     resize::{resize, resize_request, update_resize},
-    update::{carry_over, update, update_ephemeral},
+    update::{carry_over, changed_fields, update, update_ephemeral},
     warnings::warnings,
 };
 pub use crate::problem::{Problem, Problems};

@@ -252,9 +252,7 @@ fn gates(validator: &mut Validator, old: &PodSpec, new: &PodSpec) {
 
 /// Reports each field that differs between the two specs as a forbidden change.
 fn differences(validator: &mut Validator, old: &PodSpec, new: &PodSpec) {
-    let json = |spec: &PodSpec| serde_json::to_value(spec).unwrap_or(Value::Null);
-    let mut changed_paths = Vec::new();
-    collect(&json(old), &json(new), "", &mut changed_paths);
+    let mut changed_paths = changed_fields(old, new);
     if changed_paths.is_empty() {
         // The specs differ in a way that JSON does not show.
         changed_paths.push(String::new());
@@ -265,6 +263,14 @@ fn differences(validator: &mut Validator, old: &PodSpec, new: &PodSpec) {
              (added), schedulingGates (removed), and cpu and memory by `minictl resize`";
         validator.forbidden(&field_path, changes);
     }
+}
+
+/// The paths of the first fields that differ in JSON, such as `containers[0].image`.
+pub fn changed_fields<T: serde::Serialize>(old: &T, new: &T) -> Vec<String> {
+    let json = |value: &T| serde_json::to_value(value).unwrap_or(Value::Null);
+    let mut changed_paths = Vec::new();
+    collect(&json(old), &json(new), "", &mut changed_paths);
+    changed_paths
 }
 
 fn collect(old: &Value, new: &Value, path: &str, changed_paths: &mut Vec<String>) {

@@ -118,6 +118,11 @@ pub(super) fn write(
         None => conditions.remove(TEMPLATE_CHANGED),
     }
     facts.handover.report(&mut conditions, plan);
+    if let Some((_, revision)) = new
+        && release.is_none_or(|release| !release.phase().has_failed())
+    {
+        facts.method.report(revision, &mut conditions, plan);
+    }
     facts.sources.note_observed(&mut conditions);
     of_sleep.write(&mut conditions);
     let status = with_conditions(&counts, conditions);

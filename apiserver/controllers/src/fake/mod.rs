@@ -11,10 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use agents::Nodes;
 pub use images::{ARCHITECTURES, LocalImage, digest_of, image_id};
 pub use minipod_decisions::fake::Objects;
+use minipod_decisions::in_place::PodRevision;
 use minipod_decisions::node_queries::{NO_RESPONSES, NodeQuery};
 use minipod_kube_schema::{defaults, text};
 use minipod_proto::{
-    Kind, manifest,
+    Kind, Resource, manifest,
     v1::{Object, Time, object},
 };
 pub use nodes::node;
@@ -213,6 +214,26 @@ impl Cluster {
         self.put(stored);
     }
 
+    /// Moves a pod to another ReplicaSet, as the API server does.
+    fn revise(&mut self, revision: &PodRevision, results: &mut Results) {
+        let admitted = self.mutated(&revision.wanted.clone().into());
+        if let Some(refusal) = self.admission.and_then(|admission| admission(self, &admitted)) {
+            results.refusal = Some(refusal.to_owned());
+            return;
+        }
+
+        let key = &revision.target.key;
+        let stored = self.objects.get(Kind::Pod, key).expect("a pod");
+        match revision.apply(stored.as_pod().expect("a pod"), admitted.as_pod().expect("a pod"), self.now) {
+            Ok(mut revised) => {
+                // `put` counts the change.
+                revised.meta_mut().generation -= 1;
+                self.put(revised.into());
+            }
+            Err(_) => self.mark(Kind::Pod, key, Propagation::Background),
+        }
+    }
+
     fn scale(&mut self, workload: &ObjectRef, replicas: i32, results: &mut Results) {
         let old = self.objects.get(workload.kind, &workload.key).expect("a workload");
         let patch = serde_json::json!({"spec": {"replicas": replicas}}).to_string();
@@ -236,6 +257,7 @@ impl Cluster {
                 PlannedWrite::Create(_) if results.refusal.is_some() => {}
                 PlannedWrite::Create(object) => self.create_counted(&object, ownership, throttle, &mut results),
                 PlannedWrite::Update(object) | PlannedWrite::Status(object) => self.update(&object, &mut results),
+                PlannedWrite::Revise(revision) => self.revise(&revision, &mut results),
                 PlannedWrite::Scale(it, replicas) => self.scale(&it, replicas, &mut results),
                 PlannedWrite::Change(it, change) => {
                     self.edit(it.kind, &it.key, |it| change.apply(it.meta_mut().expect("metadata")))

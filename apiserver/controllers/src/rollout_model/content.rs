@@ -141,8 +141,8 @@ impl Content {
 }
 
 /// The annotations of a guarded Deployment, as the API server stores them.
-pub fn guard() -> Json {
-    json!({"minipod.dev/release": "Guarded"})
+pub fn guard(setup: Setup) -> Json {
+    json!({"minipod.dev/release": "Guarded", "minipod.dev/release-in-place": setup.in_place.to_string()})
 }
 
 /// An app's PVC, which is on the first node.
@@ -160,7 +160,7 @@ pub fn deployment(app: &str, template: Template, setup: Setup) -> String {
 
     let document = json!({
         "kind": "Deployment",
-        "metadata": {"name": app, "annotations": if setup.unguarded { json!({}) } else { guard() }},
+        "metadata": {"name": app, "annotations": if setup.unguarded { json!({}) } else { guard(setup) }},
         "spec": {
             "replicas": setup.first_replicas(),
             "progressDeadlineSeconds": 60,

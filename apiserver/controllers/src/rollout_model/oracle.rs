@@ -25,6 +25,8 @@ pub enum Rule {
     AFailureLeavesTheAppServing,
     ALostWayBackIsReported,
     EveryRolloutEnds,
+    /// This keeps the nodes' ledgers as they are, and gives the volume of one replica one writer.
+    AnUpdateInPlaceAddsNoPod,
     NothingPanics,
 }
 
@@ -226,11 +228,14 @@ impl Oracle {
 impl Oracle {
     /// Checks the rules that hold at every moment.
     pub fn observe(&mut self, report: Report, processes: Vec<Process>) -> Result<(), Violation> {
+        let has_added_pod = processes.len() > self.processes.len().max(self.replicas);
         self.report = report;
         self.processes = processes;
         if self.setup.unguarded {
             return Ok(());
         }
+
+        self.require(!(self.setup.in_place && has_added_pod), Rule::AnUpdateInPlaceAddsNoPod)?;
 
         if self.report.phase.has_failed() {
             for served in &mut self.served {

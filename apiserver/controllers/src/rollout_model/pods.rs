@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use minipod_kube_schema::text;
 use minipod_proto::{
     Kind, Resource,
+    in_place::REPLACING,
     node_loss::has_stale_status,
     v1::{Pod, Time, object},
 };
@@ -18,7 +19,7 @@ use super::{
 };
 use crate::{
     ClusterView,
-    fake::{ARCHITECTURES, Cluster},
+    fake::{ARCHITECTURES, Cluster, LocalImage},
 };
 
 /// The database takes longer to start than its client takes to give up.
@@ -46,6 +47,19 @@ struct SimulatedPod {
     image_id: String,
     has_foreign_image: bool,
     is_reported: bool,
+    /// The container version of the latest process.
+    version: i64,
+    /// The generation of the last in-place update that the agent has seen.
+    update: i64,
+    replacement: Replacement,
+}
+
+/// How far the agent has got with a container of another version.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Replacement {
+    Unprepared,
+    Blocked(&'static str),
+    Prepared,
 }
 
 #[derive(Default)]
@@ -86,7 +100,11 @@ impl Pods {
             let Some(simulated) = self.by_name.get_mut(pod.name()) else { continue };
 
             let is_responsive = cluster.is_responsive(simulated.node);
-            if is_responsive && simulated.is_due_to_start(now) {
+            let was_due = simulated.is_due_to_start(now);
+            if is_responsive {
+                simulated.follow_update(pod, cluster, deletions);
+            }
+            if is_responsive && was_due {
                 let state = simulated.start(pod, cluster, self.setup, deletions);
                 simulated.enter(state, now);
                 if state == State::Starting {
@@ -101,6 +119,14 @@ impl Pods {
         }
 
         started
+    }
+
+    /// Processes outlive their agent, and so does its record of their versions.
+    pub fn forget_agent_state(&mut self, node: &str) {
+        for pod in self.by_name.values_mut().filter(|pod| pod.node == node) {
+            pod.replacement = Replacement::Unprepared;
+            pod.is_reported = false;
+        }
     }
 
     /// The latest process of each existing pod of a Deployment.
@@ -131,6 +157,9 @@ impl Pods {
             image_id: String::new(),
             has_foreign_image: false,
             is_reported: false,
+            version: 0,
+            update: 0,
+            replacement: Replacement::Unprepared,
         };
         self.by_name.insert(pod.name().to_owned(), simulated);
 
@@ -163,16 +192,54 @@ impl SimulatedPod {
         }
     }
 
+    /// Takes one step of an in-place update: prepares the new version, or stops the old one.
+    fn follow_update(&mut self, pod: &Pod, cluster: &mut Cluster, deletions: u32) {
+        let Some(update) = pod.spec().in_place_update() else { return };
+        let now = cluster.context().now;
+        let is_outdated = self.version != pod.spec().container_version("c");
+
+        let is_new = std::mem::replace(&mut self.update, update.generation) != update.generation;
+        if is_new {
+            self.replacement = Replacement::Unprepared;
+            self.is_reported = false;
+        }
+        if is_new || is_outdated {
+            // Earlier exits are settled, and have no back-off.
+            self.exits = 0;
+            if self.state == State::Exited {
+                self.enter(State::Waiting("ContainerCreating"), now);
+            }
+        }
+        if !is_outdated || matches!(self.state, State::Waiting(_)) {
+            return;
+        }
+
+        if self.replacement == Replacement::Prepared {
+            return self.enter(State::Waiting("ContainerCreating"), now);
+        }
+        let next = self.look_up(pod, cluster, deletions).map_or_else(Replacement::Blocked, |_| Replacement::Prepared);
+        self.is_reported &= std::mem::replace(&mut self.replacement, next) == next;
+    }
+
+    /// The image and the environment for a start, or the reason why the container waits.
+    fn look_up(&self, pod: &Pod, cluster: &mut Cluster, deletions: u32) -> Result<(LocalImage, Sources), &'static str> {
+        let image = cluster.image_for(self.node, pod, &pod.spec().containers[0]).map_err(|_| "ImagePullBackOff")?;
+        let sources = read_sources(pod, cluster.context().view, deletions).ok_or("CreateContainerConfigError")?;
+        Ok((image, sources))
+    }
+
     /// Each start looks up the image and the environment again.
     fn start(&mut self, pod: &Pod, cluster: &mut Cluster, setup: Setup, deletions: u32) -> State {
         let container = &pod.spec().containers[0];
-        let Ok(image) = cluster.image_for(self.node, pod, container) else {
-            return State::Waiting("ImagePullBackOff");
-        };
-        let Some(sources) = read_sources(pod, cluster.context().view, deletions) else {
-            return State::Waiting("CreateContainerConfigError");
+        let (image, sources) = match self.look_up(pod, cluster, deletions) {
+            Ok(found) => found,
+            Err(reason) => {
+                self.replacement = Replacement::Blocked(reason);
+                return State::Waiting(reason);
+            }
         };
 
+        self.version = pod.spec().container_version("c");
         self.content = Some(Content { template: Template::of(container), build: Value::named(&image.build), sources });
         self.image_id = image.status_id(&container.image);
         self.has_foreign_image = image.architecture != architecture_of(self.node, setup);
@@ -206,6 +273,8 @@ impl SimulatedPod {
     fn report(&mut self, pod: &Pod, cluster: &mut Cluster) {
         let now = cluster.context().now;
         self.is_reported = true;
+        let is_outdated = self.version != pod.spec().container_version("c");
+        let reason = if let Replacement::Blocked(reason) = self.replacement { reason } else { "HandingOver" };
 
         cluster.change(&format!("Pod {}", pod.name()), |object| {
             let pod = object.as_pod_mut().expect("a pod");
@@ -214,6 +283,11 @@ impl SimulatedPod {
             let status = pod.status_mut();
             status.phase = if self.content.is_some() { "Running" } else { "Pending" }.to_owned();
             status.container_statuses = vec![serde_json::from_value(self.container_status()).expect("a status")];
+            status.observed_generation = self.update;
+            status.conditions.retain(|condition| condition.r#type != REPLACING);
+            if is_outdated {
+                status.set_condition(REPLACING, "True", reason, "details", now);
+            }
             status.set_condition("Initialized", "True", "", "", now);
             status.set_condition("Ready", if self.state == State::Ready { "True" } else { "False" }, "", "", now);
         });

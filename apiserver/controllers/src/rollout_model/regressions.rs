@@ -115,3 +115,12 @@ fn a_restore_gives_each_user_of_a_config_map_what_it_served() {
 fn a_stalled_node_does_not_hide_a_crash() {
     check(Setup::default(), &[SetSetting(Unstable), Wait(3), Begin(Stalled("two"), 20)]);
 }
+
+#[test]
+fn an_update_in_place_survives_an_agent_crash_after_each_step() {
+    let setup = Setup { in_place: true, ..Setup::default() };
+    for seconds in 0..4 {
+        let crash = [Wait(seconds), CrashAgent("one"), Settle];
+        check(setup, &[&[SetSetting(V2)][..], &crash, &[SetSetting(Broken)], &crash].concat());
+    }
+}

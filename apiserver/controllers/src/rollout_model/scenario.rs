@@ -41,6 +41,8 @@ pub struct Setup {
     pub unguarded: bool,
     /// Whether the nodes have different architectures.
     pub mixed: bool,
+    /// Whether the Deployments ask for in-place updates.
+    pub in_place: bool,
 }
 
 impl Setup {
@@ -88,6 +90,8 @@ pub enum Step {
     /// Begins an outage of this many seconds.
     Begin(Outage, i64),
     RestartServer,
+    /// Restarts a node's agent, which forgets what it has prepared and reported.
+    CrashAgent(&'static str),
     /// Lets this many seconds pass, so that the next edit interrupts a rollout.
     Wait(i64),
     /// Waits until nothing changes anymore.
@@ -111,6 +115,7 @@ impl Scenario {
             database: random.u8(..3) == 0,
             unguarded: random.u8(..3) == 0,
             mixed: random.bool(),
+            in_place: seed % 2 == 1,
         };
 
         let kinds: Vec<_> = (0..random.usize(5..25)).map(|_| discriminant(&random_edit(random))).collect();
@@ -132,6 +137,10 @@ impl Scenario {
         let mut steps = Vec::new();
         for edit in edits {
             steps.push(edit);
+            if setup.in_place && random.bool() {
+                steps.extend([Step::Wait(random.i64(0..7)), Step::CrashAgent(pick(random, &NODES))]);
+            }
+
             match random.u8(..10) {
                 0..2 => {}
                 2..5 => steps.push(Step::Wait(random.i64(1..12))),
@@ -145,7 +154,8 @@ impl Scenario {
 
     /// Removes steps and features of the setup for as long as the scenario still fails.
     pub fn shrunk(mut self, mut fails: impl FnMut(&Scenario) -> bool) -> Scenario {
-        let simplifications: [fn(&mut Setup); 6] = [
+        let simplifications: [fn(&mut Setup); 7] = [
+            |setup| setup.in_place = false,
             |setup| setup.database = false,
             |setup| setup.unguarded = false,
             |setup| setup.volume = false,

@@ -20,6 +20,7 @@ use crate::fake::{ARCHITECTURES, Cluster, node};
 const DEBOUNCE_S: i64 = 3;
 /// Longer than a crash back-off and the observation of a recovered pod, and than the progress deadline.
 const LONGEST_SILENCE_S: i64 = 130;
+const AGENT_RESTART_S: i64 = 2;
 /// Longer than a rollout with all its retries.
 const LONGEST_ROLLOUT_S: i64 = 2_000;
 
@@ -110,7 +111,7 @@ impl Simulation {
     fn applies(&self, step: Step) -> bool {
         let web = &self.oracles[WEB];
         match step {
-            Step::Publish(..) | Step::Prune | Step::RestartServer | Step::Begin(..) => true,
+            Step::Publish(..) | Step::Prune | Step::RestartServer | Step::CrashAgent(_) | Step::Begin(..) => true,
             Step::AddGuard => web.setup.unguarded,
             // Without the guard, nothing is promised about these edits.
             _ if web.setup.unguarded => false,
@@ -169,7 +170,7 @@ impl Simulation {
                 self.deploy(WEB, setup, Manifests { template, sources });
             }
             Step::AddGuard => {
-                self.patch(&json!({"metadata": {"annotations": content::guard()}}));
+                self.patch(&json!({"metadata": {"annotations": content::guard(setup)}}));
                 self.web().add_guard();
             }
             Step::Pause | Step::Resume => {
@@ -186,6 +187,11 @@ impl Simulation {
             Step::Begin(outage, seconds) => {
                 self.outages.insert(outage, self.now_s + seconds);
                 self.set_outage(outage, true);
+            }
+            Step::CrashAgent(node) => {
+                self.pods.forget_agent_state(node);
+                self.outages.entry(Outage::Stalled(node)).or_insert(self.now_s + AGENT_RESTART_S);
+                self.set_outage(Outage::Stalled(node), true);
             }
             Step::Publish(tag, build) => self.publish(tag, build, setup.origin),
             Step::DeletePod => self.delete_pod(),

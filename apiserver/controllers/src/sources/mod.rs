@@ -13,6 +13,7 @@
 //! | `pins.rs` | which version of each image a revision gets |
 //! | `pod_pins.rs` | which pins a pod gets, and which a ReplicaSet adopts from its pods |
 //! | `copies.rs` | when a copy is created and deleted, and which names a pod gets |
+//! | `revision_content.rs` | which containers differ between two revisions |
 //! | `index.rs` | which objects to reconcile after a source changes |
 
 mod copies;
@@ -21,6 +22,7 @@ mod index;
 mod pins;
 mod pod_pins;
 mod references;
+mod revision_content;
 #[cfg(test)]
 mod tests;
 mod wanted;
@@ -30,4 +32,5 @@ pub(crate) use index::SourceIndex;
 pub(crate) use pins::{TemplateImages, write_pins};
 pub use pod_pins::without_pinned_digests;
 pub(crate) use pod_pins::{pin_existing_pods, reconcile_pins, running_pins};
+pub(crate) use revision_content::changes_between;
 pub(crate) use wanted::{WantedSources, present_copies, with_stored_copies};

@@ -6,7 +6,7 @@ use minipod_api_types::{
     revision_record::{PINS, UNKNOWN_ARCHITECTURE, has_served, pins_of},
 };
 use minipod_proto::annotation_record::AnnotationRecord;
-use minipod_proto::{Kind, Resource, images, node_loss::has_stale_status, v1::Pod};
+use minipod_proto::{Kind, Resource, images, in_place, node_loss::has_stale_status, v1::Pod};
 
 use super::pins::{TemplateImages, cluster_image, is_usable, usable};
 use crate::{
@@ -125,7 +125,7 @@ fn proven_by_pods(set: &StoredDocument, view: &dyn ClusterView) -> ImagePins {
     // Listed pods may lack the statuses of their containers.
     let complete: Vec<SharedObject> = owned.iter().filter_map(|pod| view.get(Kind::Pod, &pod.key())).collect();
     let placed: Vec<(&Pod, String)> = pods::pods(&complete)
-        .filter(|(_, pod)| !pod.is_terminal())
+        .filter(|(_, pod)| !pod.is_terminal() && !in_place::is_pending(pod))
         .filter_map(|(_, pod)| Some((pod, architecture_of(pod, view)?)))
         .collect();
     ImagePins::proven_by(placed.iter().map(|(pod, architecture)| (*pod, architecture.as_str())))

@@ -11,6 +11,7 @@
 //! | `events.rs` | writes one event |
 //! | `host_paths.rs` | decides whether a user may use paths of a node |
 //! | `sidecars.rs` | changes the injected sidecars of an existing pod |
+//! | `in_place.rs` | moves a running pod to another revision |
 //! | `pod_preview.rs` | shows a new pod to the mutating webhooks |
 //! | `built_in_objects.rs` | writes the objects that the server itself provides |
 //! | `tokens.rs` | issues the service account tokens |
@@ -21,6 +22,7 @@ mod create_on_update;
 mod delete;
 mod events;
 mod host_paths;
+mod in_place;
 mod pod_preview;
 mod rejected_pods;
 mod run_steps;
@@ -40,7 +42,7 @@ use minipod_proto::{
 };
 
 use self::steps::Step;
-pub use self::{create::CommitObserver, host_paths::HostPathUse};
+pub use self::{create::CommitObserver, host_paths::HostPathUse, in_place::RevisionOutcome};
 use crate::{
     admission::sidecars::Injectors,
     events::Recorder,

@@ -151,7 +151,7 @@ impl WriteChain {
     }
 
     /// Runs the steps of a creation. Of their changes, only those to the injected sidecar from `source` count.
-    async fn trial(&self, pod: Pod, source: &str) -> Result<Object, ApiError> {
+    pub(super) async fn trial(&self, pod: Pod, source: &str) -> Result<Object, ApiError> {
         let request = trial_request();
         let mut object = Object::from(pod.clone());
         let mut admission = Admission::begin(self, &request).await?;
@@ -180,7 +180,7 @@ impl WriteChain {
 }
 
 /// Whether `pod` is the one that `target` refers to, and has neither finished nor been deleted.
-fn is_active_target(pod: &Pod, target: &ObjectRef) -> bool {
+pub(super) fn is_active_target(pod: &Pod, target: &ObjectRef) -> bool {
     pod.meta().uid == target.uid && !pod.is_terminal() && !pod.is_terminating()
 }
 

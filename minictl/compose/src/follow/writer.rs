@@ -8,7 +8,6 @@ use minictl_core::connection::Connection;
 use minictl_core::console::print_progress;
 use minictl_core::error::{CliError, if_found};
 use minictl_core::objects;
-use minictl_core::rollouts;
 use minipod_api_types::HorizontalPodAutoscaler;
 use minipod_api_types::revision_record::{REQUEST, RevisionRequest};
 use minipod_client::Query;
@@ -21,6 +20,7 @@ use super::super::closing::PortClosing;
 use super::super::context::UpContext;
 use super::super::handover::Handover;
 use super::super::pins::WorkloadPins;
+use super::super::restart::{restart_patch, updates_in_place};
 use super::super::stages::{AppliedGroup, WatchedProject};
 use super::super::{daily, exits, stored};
 
@@ -38,6 +38,8 @@ pub struct ProjectWriter<'a> {
     pub pins: BTreeMap<String, WorkloadPins>,
     /// Whether unchanged Deployments get new pods too.
     is_forced: bool,
+    /// The containers of the services that the command line specifies.
+    named_containers: BTreeSet<String>,
     pub timeout: Duration,
 }
 
@@ -47,7 +49,20 @@ impl<'a> ProjectWriter<'a> {
         let (sets, autoscaled) =
             tokio::join!(stored::replica_sets(connection, namespace), autoscaled(connection, namespace));
 
-        Ok(ProjectWriter { connection, namespace, stored, sets: sets?, autoscaled, pins, is_forced, timeout })
+        let sets = sets?;
+        let named_containers = context.choice.named_containers();
+
+        Ok(ProjectWriter {
+            connection,
+            namespace,
+            stored,
+            sets,
+            autoscaled,
+            pins,
+            is_forced,
+            named_containers,
+            timeout,
+        })
     }
 
     pub fn apply_options(&self, object: &Object, dry_run: bool) -> ApplyOptions {
@@ -113,7 +128,8 @@ impl<'a> ProjectWriter<'a> {
         let is_retry = project.has_failed(&workload) && !has_new_versions;
 
         let mut started = Vec::new();
-        if is_same && (self.is_forced || is_retry) {
+        // In place, a change alone would leave some of the forced containers running.
+        if (is_same && (self.is_forced || is_retry)) || (self.is_forced && updates_in_place(&workload)) {
             workload = self.restart(&workload, chosen).await?;
         } else if is_same && !has_new_versions {
             let pods: Vec<&Pod> = project.pods_of(&workload).collect();
@@ -123,9 +139,10 @@ impl<'a> ProjectWriter<'a> {
         Ok(AppliedGroup { workload, needs, started })
     }
 
-    /// Gives a Deployment new pods with the chosen image versions.
+    /// Gives a Deployment a new revision with the chosen image versions.
     async fn restart(&self, deployment: &Object, chosen: Option<&WorkloadPins>) -> Result<Object, CliError> {
-        let mut patch = serde_json::json!({"spec": rollouts::restart_patch(Kind::Deployment)});
+        let forced = self.is_forced.then_some(&self.named_containers);
+        let mut patch = serde_json::json!({"spec": restart_patch(deployment, forced)});
         if let Some(chosen) = chosen {
             let request = RevisionRequest::for_pins(chosen.pins.clone());
             patch["metadata"]["annotations"][REQUEST] = request.to_annotation().into();

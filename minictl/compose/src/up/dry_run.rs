@@ -22,6 +22,7 @@ use super::super::handover::last_good_revision;
 use super::super::pins::WorkloadPins;
 use super::super::preview::{Preview, PreviewAction};
 use super::super::record::{MountSource, PersistentMount, openings, persistent_mounts};
+use super::super::restart::updates_in_place;
 use super::super::stages::WatchedProject;
 use super::super::{daily, stored};
 use super::prepare::PreparedProject;
@@ -171,7 +172,8 @@ impl Comparison<'_> {
         let has_exited = !group.is_job() && self.watched.pods_of(old).any(has_exited_container);
 
         if !reasons.is_empty() {
-            preview.add(PreviewAction::Replace, name, format!("new pods, because {}", reasons.join("; ")));
+            let what = if updates_in_place(new) { "new containers for the changed services" } else { "new pods" };
+            preview.add(PreviewAction::Replace, name, format!("{what}, because {}", reasons.join("; ")));
         } else if is_stopped || has_exited {
             preview.add(PreviewAction::Start, name, "");
         } else if !group.is_job() && has_other_content(old, new) {

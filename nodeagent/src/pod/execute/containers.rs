@@ -73,12 +73,21 @@ pub fn make_mount_points(top: &Path, has_token: bool) -> std::io::Result<()> {
     Ok(())
 }
 
+/// Why a run is prepared.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RunPurpose {
+    Start,
+    /// To find out whether it could start, while its predecessor still runs.
+    DryRun,
+}
+
 /// Creates the files of a run. Returns the run's spec, and the user and stop signal of its process. Blocks.
 pub(super) fn prepare_run(
     context: &StepContext,
     name: &str,
     attempt: u32,
     devices: &DeviceEdits,
+    purpose: RunPurpose,
 ) -> Result<(ContainerSpec, Box<ProcessSettings>), StepError> {
     let container = container(context, name)?;
     let image = context.image.as_ref().ok_or_else(|| StepError::Config(format!("no image was prepared for {name}")))?;
@@ -139,6 +148,13 @@ pub(super) fn prepare_run(
         spec.pid_of.clone_from(&debug.target_container_name);
     }
 
+    let user = spec.user.clone().unwrap_or_default();
+    let stop_signal = stop_signal(&container, Some(image));
+    let process = Box::new(ProcessSettings { uid: user.uid, gid: user.gid, groups: user.groups, stop_signal });
+    if purpose == RunPurpose::DryRun {
+        return Ok((spec, process));
+    }
+
     for missing in volumes::missing_sub_paths(&context.pod, &pod_paths, &spec.mounts) {
         context.warn(name, "SubPathMissing", missing);
     }
@@ -155,10 +171,6 @@ pub(super) fn prepare_run(
     std::fs::write(&paths.termination_log, b"").map_err(file_error("create", &paths.termination_log))?;
     set_mode(&paths.termination_log, 0o666)?;
     volumes::nested::prepare(&context.pod, &pod_paths, &spec.mounts, &context.host.sources.writing)?;
-
-    let user = spec.user.clone().unwrap_or_default();
-    let stop_signal = stop_signal(&container, Some(image));
-    let process = Box::new(ProcessSettings { uid: user.uid, gid: user.gid, groups: user.groups, stop_signal });
     Ok((spec, process))
 }
 
@@ -216,7 +228,9 @@ pub(super) async fn start_container(
 
     let container_name = name.to_owned();
     let ready = threads::run(move || {
-        let (spec, process) = prepare_run(&context, &container_name, attempt, &devices.unwrap_or_default())?;
+        super::in_place::provide_configuration(&context, &container_name)?;
+        let devices = devices.unwrap_or_default();
+        let (spec, process) = prepare_run(&context, &container_name, attempt, &devices, RunPurpose::Start)?;
         Ok((context, spec, process))
     });
 

@@ -14,6 +14,7 @@ mod fill;
 mod hooks;
 mod image;
 pub(crate) mod image_lookup;
+mod in_place;
 pub(super) mod listener;
 mod network_names;
 mod sandbox;
@@ -104,6 +105,15 @@ pub enum StepOutput {
     Volumes(BTreeMap<String, String>),
     /// A container's image, and how the node got it. For an injected sidecar, its volumes and files were prepared too.
     Image(Arc<ImageRecord>, ImageOrigin, Option<Box<PreparedSidecar>>),
+    /// The new version of a container that is replaced in place can start.
+    Successor {
+        /// Its image.
+        image: Arc<ImageRecord>,
+        /// How the node got the image.
+        origin: ImageOrigin,
+        /// Whether the old version listens on a port.
+        old_listens: bool,
+    },
     /// A process of the container listens on its port.
     Listens,
     /// The limits were changed.
@@ -217,6 +227,9 @@ async fn perform_now(
         Step::CreateSandbox { attempt } => create_sandbox(&context, *attempt).await,
         Step::AttachNetwork { .. } => attach_network(&context).await,
         Step::WriteEtcFiles { .. } => blocking(move || etc_files::write(&context)).await,
+        Step::PrepareImage { name, .. } if in_place::is_outdated(&context, name) => {
+            Box::pin(in_place::prepare(&context, name)).await
+        }
         Step::PrepareImage { name, .. } => {
             let prepared = match context.pod.spec().helper_run_as(name) {
                 Some(injected) => Box::pin(sidecars::prepare(&context, injected)).await?,

@@ -10,7 +10,7 @@ use minipod_fs::file_error;
 use minipod_proto::injected_sidecars::Role;
 use minipod_proto::v1::PodSidecar;
 
-use super::containers::prepare_run;
+use super::containers::{RunPurpose, prepare_run};
 use super::image::{ImageOrigin, obtain_image, pin_of};
 use super::image_lookup::{self, RequestedPin};
 use super::sandbox::{port_mappings, sandbox_netns};
@@ -114,7 +114,8 @@ fn dry_run_start(context: &StepContext, injected: &PodSidecar) -> Result<bool, S
     };
 
     let attempt = record_of(injected).and_then(|record| record.run.as_ref()).map_or(0, |run| run.attempt + 1);
-    let (_, process) = prepare_run(context, &injected.run_name, attempt, &crate::devices::DeviceEdits::default())?;
+    let devices = crate::devices::DeviceEdits::default();
+    let (_, process) = prepare_run(context, &injected.run_name, attempt, &devices, RunPurpose::DryRun)?;
     Ok(predecessor.process.as_ref().is_some_and(|old| old.uid != process.uid))
 }
 
@@ -190,8 +191,7 @@ pub(super) async fn remove(context: StepContext, name: String) -> Result<StepOut
 
         context.host.devices.release(&context.uid, Some(&name));
         for volume in volumes {
-            crate::volumes::generated::remove_dir(&paths, &paths.volume(volume))?;
-            remove_tree(&paths.volume(volume))?;
+            crate::volumes::configuration::remove(&paths, volume)?;
         }
 
         for dir in logs.chain([paths.attempts(&name)]) {

@@ -23,7 +23,7 @@ pub fn decide(policy: ExitPolicy, observed: &ObservedContainer, ended: &mut Ende
     let previous = observed.run.as_ref().and_then(Run::ended).or(observed.previous.as_ref());
     let restarts = previous.map_or(0, |previous| previous.policy_restarts);
 
-    if ended.typed_reason() == TerminationReason::Restarted {
+    if matches!(ended.typed_reason(), TerminationReason::Restarted | TerminationReason::Replaced) {
         ended.policy_restarts = 0;
     } else if is_interrupted || ended.restart || ended.is_stopped || ended.is_unhealthy {
         ended.policy_restarts = restarts;

@@ -18,6 +18,7 @@ pub mod backoff;
 pub mod drain;
 pub mod exits;
 pub mod handover;
+pub mod in_place;
 pub mod model;
 #[cfg(test)]
 mod random_tests;
@@ -134,6 +135,7 @@ static UNKNOWN_CONTAINER: ObservedContainer = ObservedContainer {
     pending_kill: None,
     applied: None,
     started_from: String::new(),
+    started_version: 0,
     injected: None,
 };
 
@@ -326,8 +328,8 @@ impl Planner<'_> {
 
         for container in &self.spec.containers {
             let observed = self.observed.container(&container.name);
-            let is_over = |run: &model::Run| !self.observed.runs_again(container, run);
-            if self.observed.is_live(&container.name)
+            let is_over = |run: &model::Run| !run.is_running() && !self.observed.runs_again(container, run);
+            if (self.observed.is_live(&container.name) && !observed.is_outdated(container))
                 || observed.run.as_ref().is_some_and(is_over)
                 || !self.is_wanted(container)
             {
@@ -396,7 +398,8 @@ impl Planner<'_> {
         for container in &self.spec.containers {
             let observed = self.observed.container(&container.name);
             let Some(run) = observed.run.as_ref().filter(|run| run.is_running()) else { continue };
-            if self.observed.is_draining && observed.is_restarting() {
+            let is_delayed = self.observed.is_draining || in_place::delays_stop(container, self.spec, self.observed);
+            if is_delayed && observed.is_restarting() {
                 continue;
             }
 
@@ -530,7 +533,9 @@ impl Planner<'_> {
             return;
         }
 
-        if Version::of(container, self.spec, self.observed).is_some_and(|version| !version.may_start()) {
+        if Version::of(container, self.spec, self.observed).is_some_and(|version| !version.may_start())
+            || in_place::delays_start(container, self.spec, self.observed)
+        {
             return;
         }
 

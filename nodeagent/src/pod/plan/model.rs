@@ -74,6 +74,8 @@ pub struct ContainerSpecView {
     pub kind: Kind,
     /// The reference of the image that it should run.
     pub image: String,
+    /// The version that it should run. Only an [in-place update](super::in_place) changes it.
+    pub version: i64,
     /// The container's own restart policy if it has one, else the pod's. An init container of an `Always` pod has
     /// `OnFailure`.
     pub restart: RestartPolicy,
@@ -112,7 +114,7 @@ pub struct InjectedSidecarView {
     pub overlaps: bool,
 }
 
-/// The termination reason of a sidecar version that was stopped in favour of another version.
+/// The termination reason of a container that was stopped in favour of another version.
 pub const REPLACED: &str = TerminationReason::Replaced.as_str();
 /// The termination reason of a run that a user has restarted, and the [`PendingKill::why`] that leads to it.
 pub const RESTARTED: &str = TerminationReason::Restarted.as_str();
@@ -464,6 +466,8 @@ pub struct ObservedContainer {
     pub applied: Option<Resources>,
     /// The reference of the image from which the newest run was started. Empty before the first start.
     pub started_from: String,
+    /// The [`ContainerSpecView::version`] of the newest run, or of the start that is in progress.
+    pub started_version: i64,
     /// Set if the container is, or was, a version of an injected sidecar.
     pub injected: Option<Box<ObservedSidecar>>,
 }
@@ -476,11 +480,19 @@ impl ObservedContainer {
         running && (self.health.post_started || !gates.post_start) && (self.health.startup_passed || !gates.startup)
     }
 
-    /// Whether the container's process is being stopped, because a user has requested its restart.
+    /// Whether the container's process is being stopped, because a user has requested its restart, or for an in-place
+    /// update.
     #[must_use]
     pub fn is_restarting(&self) -> bool {
-        self.run.as_ref().is_some_and(Run::is_running)
-            && self.pending_kill.as_ref().is_some_and(|kill| kill.why == RESTARTED)
+        let is_planned =
+            |kill: &PendingKill| kill.why == RESTARTED || (kill.why == REPLACED && self.injected.is_none());
+        self.run.as_ref().is_some_and(Run::is_running) && self.pending_kill.as_ref().is_some_and(is_planned)
+    }
+
+    /// Whether the newest run, which may have ended, has another version than the container should have.
+    #[must_use]
+    pub fn is_outdated(&self, container: &ContainerSpecView) -> bool {
+        self.run.is_some() && self.started_version != container.version
     }
 
     /// Whether the container has started, is not being restarted, and its readiness probe succeeds, if it has one.

@@ -2,6 +2,8 @@
 //! node. Init containers must keep their order, no container may run twice at the same time, and a deletion must leave
 //! nothing behind. Injected sidecars (`helpers`) are not covered.
 
+mod in_place;
+
 use super::backoff::{record_exit, record_start};
 use super::model::*;
 use super::{Plan, plan};
@@ -79,6 +81,7 @@ fn random_pod(random: &mut Random) -> PodSpecView {
             restart: if sidecar { RestartPolicy::Always } else { init_restart },
             rules: random_rules(random),
             exit_policy: None,
+            version: 0,
             gates: if sidecar { random_gates(random) } else { Gates::default() },
             resources: Resources::default(),
             resize: ResizePolicy::default(),
@@ -94,6 +97,7 @@ fn random_pod(random: &mut Random) -> PodSpecView {
             restart,
             rules: random_rules(random),
             exit_policy: None,
+            version: 0,
             gates: random_gates(random),
             resources: Resources::default(),
             resize: ResizePolicy::default(),

@@ -29,7 +29,8 @@ impl RestartReason {
 /// As with the kubelet, a running init container does not restart for a new image. Only its next run uses that image.
 #[must_use]
 pub fn restart_reason(container: &ContainerSpecView, observed: &ObservedContainer) -> Option<RestartReason> {
-    if !observed.run.as_ref().is_some_and(Run::is_running) {
+    // An in-place update prepares the new version before it stops the old one.
+    if !observed.run.as_ref().is_some_and(Run::is_running) || observed.is_outdated(container) {
         return None;
     }
 
@@ -52,6 +53,7 @@ mod tests {
             name: "x".into(),
             kind,
             image: image.into(),
+            version: 0,
             restart: RestartPolicy::Never,
             rules: Vec::new(),
             exit_policy: None,

@@ -57,6 +57,7 @@ fn parse_pod(words: &[&str]) -> PodSpecView {
                 restart,
                 rules: rules(options),
                 exit_policy: exit_policy(options),
+                version: 0,
                 gates: gates(options),
                 resources: resources(options),
                 resize: ResizePolicy {

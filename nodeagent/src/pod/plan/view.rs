@@ -78,7 +78,7 @@ pub struct ContainerView {
     pub ready: bool,
     /// Whether its process is alive, and its postStart hook and startup probe have succeeded.
     pub started: bool,
-    /// Whether it is being stopped for a restart that a user has requested.
+    /// Whether it is being stopped for a restart that a user has requested, or for an in-place update.
     pub is_restarting: bool,
     /// Why the running container is not ready.
     pub probe_failure: Option<FailedProbe>,
@@ -584,6 +584,10 @@ fn conditions(
         let reason = if observed.resize_error.is_empty() { "" } else { "Error" };
         let message = observed.resize_error.clone();
         all.push(ConditionView { kind: minipod_proto::resize::IN_PROGRESS, status: true, reason, message });
+    }
+
+    if terminal_reason.is_none() {
+        all.extend(super::in_place::condition(spec, observed));
     }
     all
 }

@@ -3,6 +3,7 @@
 //! A sidecar proxy may own the Service's port, and would return an error while the app behind it starts. Such an app
 //! often listens only on 127.0.0.1, so the agent inspects its sockets.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use minipod_podshim::cgroup::Cgroups;
@@ -70,6 +71,16 @@ impl Worker {
     pub(super) fn until_any_container_listens(&self, limit: Duration) -> impl Future<Output = ()> + use<> {
         let containers = self.pod.spec().all_containers().map(|container| container.name.clone()).collect();
         self.until_containers_listen(vec![Listener { containers, ports: Vec::new() }], limit)
+    }
+
+    /// Resolves when each of these containers listens on a port, or after `limit`.
+    pub(super) fn until_each_listens(
+        &self,
+        containers: &BTreeSet<String>,
+        limit: Duration,
+    ) -> impl Future<Output = ()> + use<> {
+        let listeners = containers.iter().map(|name| Listener { containers: vec![name.clone()], ports: Vec::new() });
+        self.until_containers_listen(listeners.collect(), limit)
     }
 
     /// The name of the cgroup of a container's newest run.

@@ -44,6 +44,7 @@ impl Worker {
 
         let old = std::mem::replace(&mut self.spec, pod_spec_view(&self.pod));
         self.forget_old_images(&old);
+        self.begin_in_place_update();
 
         let mut deletion = deletion_of(&self.pod, desired.is_deleted, now_ms);
         if old.deletion.is_none()

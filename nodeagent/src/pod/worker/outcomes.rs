@@ -26,7 +26,7 @@ use crate::pod::plan::model::{
     Shim as ShimState, Step,
 };
 use crate::pod::plan::restart_reason::restart_reason;
-use crate::pod::plan::{LEASE_EXPIRED, exits, shutdown};
+use crate::pod::plan::{LEASE_EXPIRED, exits, in_place, shutdown};
 use crate::pod::shim::ShimError;
 use crate::volumes::VolumeError;
 
@@ -84,10 +84,11 @@ impl Worker {
     fn apply_outcome(&mut self, step: Step, outcome: Result<StepOutput, StepError>) {
         self.observed.in_flight.remove(&step);
         self.steps.fetching.remove(&step);
+        let is_of_earlier_revision = self.in_place.as_mut().is_some_and(|state| state.stale_steps.remove(&step));
         if let Step::PrepareImage { name, image } = &step
-            && *image != self.image_of(name)
+            && (*image != self.image_of(name) || is_of_earlier_revision)
         {
-            // The container's image has changed in the meantime, so this result is stale.
+            // The container has changed in the meantime, so this result is stale.
             return;
         }
 
@@ -137,6 +138,15 @@ impl Worker {
                 self.record_image(name, image, origin);
                 if let Some(injected) = injected {
                     self.record_prepared_sidecar(name, *injected);
+                }
+            }
+            (Step::PrepareImage { name, .. }, StepOutput::Successor { image, origin, old_listens }) => {
+                self.record_old_listener(name, old_listens);
+                if self.observed.is_live(name) {
+                    // The record describes the image that runs. The next one is looked up again after the exit.
+                    self.observed.containers.entry(name.clone()).or_default().image = Image::Ready;
+                } else {
+                    self.record_image(name, image, origin);
                 }
             }
             (Step::AwaitListener { name, attempt }, StepOutput::Listens) => self.record_listener(name, *attempt),
@@ -231,7 +241,8 @@ impl Worker {
 
         // Whether the run no longer matches the container's image or resources. If so, the container restarts even if
         // this agent process did not stop it, because the previous one may have.
-        let changed = spec.is_some_and(|container| restart_reason(container, observed).is_some());
+        let is_outdated = spec.is_some_and(|container| observed.is_outdated(container));
+        let changed = is_outdated || spec.is_some_and(|container| restart_reason(container, observed).is_some());
 
         // A container that was killed because of a failed probe has not finished its work, even if it exits with 0. It
         // starts again unless its policy is `Never`, as with the kubelet.
@@ -257,7 +268,8 @@ impl Worker {
 
         let is_unrecorded =
             observed.run.as_ref().is_none_or(|run| run.attempt < attempt || (is_newest_run && run.is_running()));
-        if is_unrecorded && !is_newest_run && observed.injected.is_some() {
+        let is_replacement = observed.pending_kill.as_ref().is_some_and(|kill| kill.why == REPLACED);
+        if is_unrecorded && !is_newest_run && (observed.injected.is_some() || is_replacement) {
             // The kill was meant for an earlier run.
             observed.pending_kill = None;
         }
@@ -284,6 +296,9 @@ impl Worker {
         }
 
         ended.details = exit_details(observed, attempt, &ended);
+        if is_outdated || (is_replaced && observed.injected.is_none()) {
+            in_place::settle(&mut ended, attempt.saturating_add(1));
+        }
 
         let now_ms = boot_ms();
         let max_backoff_ms = self.host.settings.max_restart_backoff_ms;

@@ -57,7 +57,9 @@ impl Reports {
     /// Call this when the API server has sent a new state of the pod.
     pub(super) fn detect_image_change(&mut self, old: &Pod, new: &Pod) {
         let mut pairs = old.spec().containers.iter().zip(&new.spec().containers);
-        if pairs.any(|(old, new)| old.image != new.image) {
+        // An in-place update must leave the pod's Services before its containers stop.
+        let is_rollout = old.spec().in_place_update() != new.spec().in_place_update();
+        if !is_rollout && pairs.any(|(old, new)| old.image != new.image) {
             self.stays_ready_until_ms = boot_ms() + IMAGE_CHANGE_MS;
         }
     }

@@ -59,6 +59,7 @@ impl Worker {
                     let observed = self.observed.containers.entry(name.clone()).or_default();
                     observed.applied = spec.map(|container| container.resources);
                     observed.started_from = spec.map(|container| container.image.clone()).unwrap_or_default();
+                    observed.started_version = spec.map_or(0, |container| container.version);
                     // Saved before the container starts. If the agent dies during the start, the next agent cannot get
                     // these values from the pod's supervisor (shim).
                     self.save();

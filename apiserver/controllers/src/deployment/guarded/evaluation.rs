@@ -6,6 +6,7 @@
 use minipod_proto::{
     Kind, Resource,
     guarded_rollouts::{FailedPod, FailureKind, RolloutWait},
+    in_place,
     v1::Time,
 };
 
@@ -214,6 +215,7 @@ impl ReplicaSetEvaluation<'_> {
         let why = seen.why.clone();
         let since = timer_start(seen.since_ms.max(progress.since_ms), context);
         let is_unhealthy = seen.stage == PodStage::Starting
+            && !in_place::is_pending(seen.pod)
             && self.health_limits.unhealthy_at(seen.pod, since).is_some_and(|end| context.is_due_or_requeue(end, plan));
         let mut has_lasted = |seconds: i64| context.is_due_or_requeue(since.plus_seconds(seconds), plan);
 
@@ -228,7 +230,9 @@ impl ReplicaSetEvaluation<'_> {
         let state = match seen.stage {
             PodStage::Ready => UpdatedPodState::Up { since: timer_start(progress.ready_since_ms, context), probes },
             PodStage::Crashed | PodStage::LacksImage => UpdatedPodState::Settled(PodFinding::Broken(cause(why))),
-            PodStage::Starting if is_unhealthy => UpdatedPodState::Settled(PodFinding::Broken(cause(why))),
+            PodStage::Starting if is_unhealthy => {
+                UpdatedPodState::Settled(PodFinding::Broken(cause(why + &self.health_limits.remedy())))
+            }
             PodStage::Misconfigured if has_lasted(BLOCKED_TIMEOUT_S) => {
                 UpdatedPodState::Settled(PodFinding::Broken(cause(why)))
             }

@@ -10,7 +10,7 @@ use minipod_diagnosis::{
 use minipod_proto::{
     Kind,
     disruption::DISRUPTION_TARGET,
-    node_loss,
+    in_place, node_loss,
     v1::{Container, Pod, Time},
 };
 
@@ -48,7 +48,8 @@ impl<'a> ObservedPod<'a> {
         };
 
         let created = pod.metadata.as_ref().and_then(|meta| meta.creation_timestamp);
-        let times = [created, ready.and_then(|ready| ready.last_transition_time), Some(node_since)];
+        let updated = pod.spec().in_place_update().and_then(|update| update.time);
+        let times = [created, updated, ready.and_then(|ready| ready.last_transition_time), Some(node_since)];
         let since_ms = times.into_iter().flatten().filter(|time| !context.is_ahead(*time)).map(|time| time.unix_ms());
         let (stage, container, why) = stage_of(pod, allowed_exits, context.view)?;
 
@@ -74,7 +75,8 @@ impl<'a> ObservedPod<'a> {
 
     /// Whether the failure came from a running process. Otherwise the pod could not start.
     pub fn has_run(&self) -> bool {
-        own_containers(self.pod).any(|(_, status)| status.name == self.container && has_begun(status))
+        !in_place::is_pending(self.pod)
+            && own_containers(self.pod).any(|(_, status)| status.name == self.container && has_begun(status))
     }
 
     /// The highest exit count among the containers.

@@ -5,7 +5,7 @@ use minipod_diagnosis::{
     Cause, Context, Diagnosis, diagnose, last_crash,
     status::{has_begun, is_init, own_containers},
 };
-use minipod_proto::{container_exits, v1::Pod};
+use minipod_proto::{container_exits, container_reasons::WaitingReason, in_place, v1::Pod};
 
 use crate::{ClusterView, needed_config, pods, rollout_analysis::ALLOWED_STARTUP_EXITS};
 
@@ -35,6 +35,10 @@ pub enum PodStage {
 /// The stage, its container, and its description. Each container may have exited `allowed_exits` times. `None` for a
 /// pod that has succeeded.
 pub fn stage_of<'a>(pod: &'a Pod, allowed_exits: i64, view: &dyn ClusterView) -> Option<(PodStage, &'a str, String)> {
+    if in_place::is_pending(pod) && !pod.is_terminal() {
+        return Some(stage_of_replacement(pod));
+    }
+
     let lookup = needed_config::lookup(pod, view);
     // Once a container has run, it may create the missing object.
     let context = match own_containers(pod).any(|(_, status)| has_begun(status)) {
@@ -73,6 +77,26 @@ pub fn stage_of<'a>(pod: &'a Pod, allowed_exits: i64, view: &dyn ClusterView) ->
     let named = diagnosis.container.as_deref().and_then(|name| pod.spec().container(name));
     let container = named.or(pod.spec().containers.first()).map_or("", |container| &container.name);
     Some((stage, container, description))
+}
+
+/// The stage of a pod whose container statuses still describe the previous revision.
+fn stage_of_replacement(pod: &Pod) -> (PodStage, &str, String) {
+    let update = pod.spec().in_place_update();
+    let mut containers = pod.spec().all_containers().map(|container| container.name.as_str());
+    let container = containers.find(|name| update.is_some_and(|update| update.changes(name))).unwrap_or_default();
+
+    let is_current = update.is_some_and(|update| pod.status().observed_generation >= update.generation);
+    let condition = match pod.condition(in_place::REPLACING) {
+        Some(condition) if is_current => condition,
+        _ => return (PodStage::Starting, container, "its node has not begun to replace its containers".to_owned()),
+    };
+
+    let stage = match WaitingReason::of(&condition.reason) {
+        reason if reason.lacks_image() => PodStage::LacksImage,
+        WaitingReason::CreateContainerConfigError | WaitingReason::CreateContainerError => PodStage::Misconfigured,
+        _ => PodStage::Starting,
+    };
+    (stage, container, condition.message.clone())
 }
 
 /// The last crash of a container that has exited more often than allowed or stays exited, in a pod that has not ended.

@@ -10,7 +10,7 @@ use minipod_proto::container_exits::has_completed;
 use minipod_proto::publishing::NOT_PUBLISHED;
 use minipod_proto::sleep::{Sleeping, State};
 use minipod_proto::v1::{Event, Object, Pod};
-use minipod_proto::{Kind, Resource};
+use minipod_proto::{Kind, Resource, in_place};
 
 use crate::fields;
 use crate::rollouts::view::progress::{self, UpdateProgress};
@@ -41,6 +41,9 @@ pub fn lines(kind: Kind, object: &Object, pods: &[Pod], diagnoses: &[Diagnosis],
             lines.push("  its loadBalancerSourceRanges allow no client: none is a valid IPv4 range".to_owned());
         }
     }
+
+    let method = fields::conditions(object).into_iter().find(|condition| condition.r#type == in_place::CONDITION);
+    lines.extend(method.map(|method| format!("  {}", method.message)));
 
     let problems = fields::conditions(object).into_iter().filter(is_problem);
     lines.extend(problems.map(|problem| format!("  {}: {}", problem.reason, problem.message)));

@@ -5,6 +5,7 @@ mod bad_rollouts;
 mod container_restarts;
 mod exits;
 mod image_updates;
+mod in_place;
 mod interactions;
 mod pulls;
 mod request_rule;
