@@ -3,6 +3,7 @@
 //! A *group* is the set of services that share one workload. Deployments use guarded rollouts ("releases" in the API):
 //! the controller observes new pods for a while, and rolls back if they fail.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use minictl_core::container_states::{is_running, statuses, terminated_state};
@@ -354,6 +355,24 @@ fn after_start(deployment: &Object, pods: &[&Pod], waited: Duration) -> GroupSta
 pub fn may_roll_back(deployment: &Object) -> bool {
     claims_of(deployment).is_empty()
         || GuardSettings::of(deployment.meta()).is_some_and(|settings| settings.goes_back_with_claims)
+}
+
+/// The names of the Deployments whose latest rollout has not succeeded, and could not roll back because of its volumes.
+pub fn workloads_with_unproven_data(stored: &[Object]) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+
+    for deployment in stored.iter().filter(|object| object.kind_of() == Some(Kind::Deployment)) {
+        let is_unproven = match GuardVerdict::of(deployment.meta()).map(|verdict| verdict.map(|own| own.phase)) {
+            Ok(Some(RolloutPhase::Watching)) => !may_roll_back(deployment),
+            Ok(Some(RolloutPhase::Held)) | Err(_) => true,
+            Ok(_) => false,
+        };
+        if is_unproven {
+            names.insert(deployment.meta().name.clone());
+        }
+    }
+
+    names
 }
 
 /// Whether only an observation period remains that could not roll anything back, and all containers passed their probes

@@ -102,6 +102,62 @@ services:
 secrets: {key: {file: conf/key}}
 "#;
 
+/// Like most servers, this one reads its configuration when it starts, and exits if that is wrong.
+const WITH_REAL_FILE: &str = r#"name: shop
+services:
+  web:
+    image: minipod.local/busybox
+    command: [sh, -c, "grep good /app.conf >/tmp/loaded || exit 3; trap exit TERM; sleep 1000 & wait"]
+    restart: always
+    deploy: {update_config: {monitor: 3s}}
+    volumes: ["./app.conf:/app.conf:ro"]
+    secrets: [key]
+secrets: {key: {file: key}}
+"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_edit_of_a_read_only_file_arrives_at_once_and_a_broken_one_is_reported() {
+    let cluster = Cluster::start(&[("a", "8Gi")]).await;
+    let project = Project { shell: Shell::new(&cluster) };
+    let shell = &project.shell;
+    let loaded = || project.compose(".", "exec -T web cat /tmp/loaded");
+    shell.save("compose.yaml", WITH_REAL_FILE);
+    shell.output_of("echo good 1 >app.conf; echo sesame >key");
+    project.compose(".", "up");
+
+    shell.output_of("echo good 2 >app.conf");
+    assert_eq!(project.compose(".", "exec -T web cat /app.conf"), "good 2\n");
+    project.compose(".", "up");
+    assert_eq!(loaded(), "good 2\n");
+    assert_has(&shell.output_of("minictl rollout undo deployment/web -n shop 2>&1"), "cannot restore");
+    project.compose(".", "up --force-recreate");
+
+    shell.output_of("echo bad >app.conf");
+    let failure = project.try_compose(".", "up").expect_err("a broken edit");
+    assert_has(&failure, "/app.conf, which has been edited");
+    assert_eq!(loaded(), "good 2\n", "the old pod still serves");
+    assert_eq!(shell.output_of("cat app.conf"), "bad\n");
+    assert_has(&shell.output_of("minictl why deployment/web -n shop"), "app.conf, which a rollback cannot restore");
+
+    shell.output_of("mv app.conf broken.conf");
+    for command in ["up", "restart"] {
+        assert_has(&project.try_compose(".", command).expect_err("the file is missing"), "compose data recover");
+    }
+    project.compose(".", "data recover");
+    assert_eq!(shell.output_of("cat app.conf"), "good 2\n");
+    assert_has(&project.compose(".", "exec -T web true"), "app.conf was replaced");
+    project.compose(".", "up");
+
+    shell.output_of("sed -i s/2/3/ app.conf; echo other >key");
+    assert_has(&project.compose(".", "restart"), "/key without your edit");
+    assert_eq!(loaded(), "good 3\n");
+
+    shell.output_of("echo bad >app.conf");
+    assert_has(&project.try_compose(".", "restart").expect_err("a broken edit"), "has exited with 3, perhaps because");
+
+    cluster.local.stop().expect("taken down");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn up_keeps_the_only_copy_of_a_mounted_file_and_recover_writes_it_back() {
     let cluster = Cluster::start(&[("a", "8Gi")]).await;

@@ -48,9 +48,11 @@ const CHAOS_OF_EVERY_RUN: &[&str] = &[
 /// are slow and check what a test of the default run checks in another way.
 const HEAVY: &[(&str, &str)] = &[
     ("apiserver", "rules::a_server_that_is_far_behind"),
+    ("apiserver/controllers lib", "deployment::guarded::tests::request_rule::the_rule_holds"),
     ("scheduler", "fuzz::the_fast_core_decides"),
     ("tests", "encryption::anywhere::"),
     ("tests", "encryption::firewalls::beside_ufw"),
+    ("tests", "examples::in_place::"),
     ("tests", "examples::overlap::overlap_loses_none"),
     ("tests", "filebox::the_manifests_keep"),
     ("tests", "gateway::continuity::none_of_100_000"),
@@ -77,6 +79,7 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "volume_data::idle_standby::a_long_idle"),
     ("tests", "clocks::every_jump"),
     ("tests", "closed::model::long::"),
+    ("tests", "compose::data::an_edit_of_a_read_only_file"),
     ("tests", "compose::from_docker::"),
     ("tests", "compose::judge::long::"),
     ("tests", "corruption::long::"),

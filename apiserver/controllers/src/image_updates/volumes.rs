@@ -10,7 +10,10 @@ use minipod_proto::{
     templates,
     v1::{Container, PersistentVolumeClaim, Pod, Volume},
 };
-use minipod_volume_binding::host_claims::{HostClaim, is_unused, show_use};
+use minipod_volume_binding::{
+    host_claims::{HostClaim, is_host_claim, is_unused, show_use},
+    writers::{is_mounted_writable, overlap},
+};
 
 use super::{UpdateError, subject::UpdateSubject};
 use crate::ClusterView;
@@ -27,7 +30,7 @@ pub(super) fn claims_of_app(subject: &UpdateSubject, view: &dyn ClusterView) -> 
     namespaces.extend(subject.sidecar.is_none().then(|| subject.meta().namespace.clone()));
 
     for object in namespaces.iter().flat_map(|namespace| view.list(Kind::PersistentVolumeClaim, namespace)) {
-        if let Some(claim) = object.as_claim().filter(|claim| has_data_to_save(claim)) {
+        if let Some(claim) = object.as_claim().filter(|claim| has_data_to_save(claim) && !is_only_read(claim, view)) {
             add_claim(claim, &mut claims);
         }
     }
@@ -42,6 +45,30 @@ fn has_data_to_save(claim: &PersistentVolumeClaim) -> bool {
     let is_unavailable = claim.is_lost() || awaits_restore || claim.meta().deletion_timestamp.is_some();
 
     claim.is_directory() && claim.node().is_some() && !is_ephemeral && !is_unavailable && !is_unused(claim)
+}
+
+/// Whether a PVC stands for host paths to which no pod of its namespace writes, such as a Compose project's
+/// configuration files.
+fn is_only_read(claim: &PersistentVolumeClaim, view: &dyn ClusterView) -> bool {
+    let Ok(Some(covered)) = claim.host_paths() else { return false };
+    if is_host_claim(claim) {
+        return false;
+    }
+
+    let paths = covered.absolute();
+    let workloads = templates::KINDS.into_iter().flat_map(|kind| view.list(kind, claim.namespace()));
+    let mut future = workloads.flat_map(|workload| templates::pods_of(&workload));
+    let running = view.list(Kind::Pod, claim.namespace());
+
+    !future.any(|pod| writes_to(&pod, &paths))
+        && !running.iter().filter_map(|object| object.as_pod()).any(|pod| writes_to(pod, &paths))
+}
+
+fn writes_to(pod: &Pod, paths: &[String]) -> bool {
+    let written = pod.spec().volumes.iter().filter(|volume| is_mounted_writable(pod, &volume.name));
+    let mut sources = written.filter_map(|volume| volume.host_path.as_ref());
+
+    sources.any(|source| paths.iter().any(|path| overlap(path, &source.path)))
 }
 
 fn writable_claims(subject: &UpdateSubject, view: &dyn ClusterView) -> Result<WritableClaims, UpdateError> {

@@ -19,6 +19,7 @@ use crate::{
     names::{directory_claim, mount_name, short_hash},
     path_claims,
     plan::PlannedUpload,
+    real_files,
 };
 
 /// A hostPath volume. Without a type, the node creates a missing directory, as Docker does.
@@ -52,7 +53,12 @@ impl BindTranslator<'_, '_> {
         let placed = self.draft.facts.data.mount_at(self.member.name, &self.mount.value.target);
 
         match placed.map(|placed| &placed.place) {
-            Some(MountPlace::Local { path, .. }) => self.on_home_node(path),
+            Some(MountPlace::Local { path, .. }) => {
+                self.on_home_node(path);
+                if placed.is_some_and(|placed| placed.is_real_file) {
+                    real_files::add_snapshot(self.draft, self.member, (self.mount, path), (self.container, self.pod));
+                }
+            }
             Some(MountPlace::NodePath { path }) => self.on_own_node(path),
             Some(MountPlace::Uploaded { claim, sub_path }) => self.in_uploaded_tree(claim, sub_path),
             Some(MountPlace::Claim { claim, sub_path }) => self.in_directory_claim(claim, sub_path),
@@ -95,6 +101,7 @@ impl BindTranslator<'_, '_> {
 
     fn on_home_node(&mut self, path: &Path) {
         self.attach_host_path(path);
+        self.pod.has_data |= !self.mount.value.read_only;
 
         if path_claims::add_project_paths(self.draft, path, &self.mount.location) {
             self.pod.add_volume(claims::volume_of(PROJECT_PATHS_CLAIM));
@@ -109,7 +116,7 @@ impl BindTranslator<'_, '_> {
             return;
         }
 
-        self.pod.is_exclusive |= !self.mount.value.read_only;
+        self.pod.has_data |= !self.mount.value.read_only;
         if self.pod.spec.node_selector.contains_key(NODE_LABEL) {
             return;
         }

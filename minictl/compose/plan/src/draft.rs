@@ -87,6 +87,8 @@ pub(crate) struct PodDraft {
     pub contents: Sha256,
     /// The old pods must terminate before new ones start.
     pub is_exclusive: bool,
+    /// It mounts a PVC, or writes to a host path with data. Other pods reference PVCs only to stay on their node.
+    pub has_data: bool,
     /// The PVCs that the pod uses.
     pub claims: BTreeSet<String>,
 }
@@ -102,6 +104,7 @@ impl PodDraft {
     /// Adds the volume to the pod and mounts it in the container. Fills in `mount.name`.
     pub fn mount(&mut self, container: &mut Container, volume: Volume, mount: VolumeMount) {
         container.volume_mounts.push(VolumeMount { name: volume.name.clone(), ..mount });
+        self.has_data |= volume.persistent_volume_claim.is_some();
         self.add_volume(volume);
     }
 }

@@ -6,7 +6,9 @@ use std::{
     path::Path,
 };
 
-use minipod_compose_file::{ComposeContent, ComposeProblem, ContentMount, ContentSource, Located, ServiceMount};
+use minipod_compose_file::{
+    ComposeContent, ComposeProblem, ContentMount, ContentSource, Located, MountSource, ServiceMount,
+};
 use minipod_proto::{
     Kind, base64,
     names::config_key,
@@ -16,6 +18,8 @@ use serde_json::{Value, json};
 use sha2::Digest;
 
 use crate::{
+    bind_mounts::BindTranslator,
+    data_layout::MountPlace,
     draft::{PodDraft, PodMember, ProjectDraft},
     local::{LocalEntry, LocalFiles},
     names::{label_of, mount_name, object_name, short_hash},
@@ -32,9 +36,9 @@ const CONTENT_KEY: &str = "content";
 /// A file for a ConfigMap or a Secret.
 pub(crate) struct SmallFile {
     /// Its path relative to the volume root.
-    path: String,
-    bytes: Vec<u8>,
-    mode: u32,
+    pub path: String,
+    pub bytes: Vec<u8>,
+    pub mode: u32,
 }
 
 pub(crate) fn unreadable(error: io::Error) -> String {
@@ -291,15 +295,32 @@ fn content_object(
     Some(ContentObject::Copied(kind, fields))
 }
 
+/// The name of a service's own copy of an entry in the section `configs` or `secrets`.
+pub(crate) fn content_copy_name(container: &str, section: &str, source: &str) -> String {
+    label_of(&[container, section.trim_end_matches('s'), source])
+}
+
 /// Mounts the `configs` and `secrets` of a service.
-pub(crate) fn mount_contents(
-    draft: &mut ProjectDraft,
-    member: &PodMember,
+pub(crate) fn mount_contents<'a>(
+    draft: &mut ProjectDraft<'a>,
+    member: &PodMember<'a>,
     objects: &BTreeMap<String, ContentObject>,
     (container, pod): (&mut Container, &mut PodDraft),
 ) {
     for (section, mounts) in [("configs", &member.service.configs), ("secrets", &member.service.secrets)] {
         for Located { value: ContentMount { source, target, uid, gid, mode }, location, .. } in mounts {
+            let facts = draft.facts;
+            let placed = facts.data.mount_at(member.name, target);
+            if let Some(placed) = placed.filter(|placed| placed.is_config && placed.place != MountPlace::Copy) {
+                let path = &placed.source;
+                let source = MountSource::Bind { path: path.clone(), is_relative: true, create_host_path: false };
+                let value = ServiceMount { source, target: target.clone(), read_only: true };
+                let mount = &Located { value, location: location.clone(), from_variable: false };
+
+                BindTranslator { draft, member, container, pod, mount, path, has_writer: false }.translate();
+                continue;
+            }
+
             let key = format!("{section}.{source}");
             let (kind, name) = match objects.get(&key) {
                 None => continue,
@@ -308,7 +329,7 @@ pub(crate) fn mount_contents(
                     (*kind, name.clone())
                 }
                 Some(ContentObject::Copied(kind, fields)) => {
-                    let name = label_of(&[&member.id, section.trim_end_matches('s'), source]);
+                    let name = content_copy_name(&member.id, section, source);
                     pod.contents.update(short_hash(&fields.to_string(), 64));
                     draft.add_service_object(member, *kind, &name, (location, &key), fields.clone());
                     (*kind, name)

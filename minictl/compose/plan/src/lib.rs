@@ -13,6 +13,7 @@
 //! | `mounts`, `claims`, `files` | volumes, PVCs, ConfigMaps and Secrets |
 //! | `data_layout`, `data_decision` | where each bind mount is, and the rules that decide it |
 //! | `bind_mounts`, `path_claims`, `inherited` | bind mounts, the PVCs that stand for host paths, and `volumes_from` |
+//! | [`real_files`] | small read-only paths that pods mount from the home node, and their snapshots |
 //! | `colocation` | the node of each PVC |
 //! | `declared`, `overlaps` | the origin of each PVC, and warnings about nested bind mounts |
 //! | `service_names`, `networks`, `access_points`, `ports` | Services, NetworkPolicies and Ingresses |
@@ -53,6 +54,7 @@ mod pod;
 mod ports;
 mod pre_start;
 mod process;
+pub mod real_files;
 mod resources;
 mod restart;
 mod security;

@@ -71,7 +71,7 @@ pub(crate) fn of_group<'a>(
     restart::apply(draft, group, &mut pod);
     networks::join(draft, group, open_rules, &mut pod);
     let stops_first = leader.service.deploy.update_order.as_ref().is_some_and(|order| order.value == "stop-first");
-    pod.is_exclusive |= stops_first || !pod.claims.is_empty();
+    pod.is_exclusive |= stops_first || pod.has_data;
     pod
 }
 

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, time::Duration};
 use minipod_compose_file::RestartRule;
 use minipod_proto::{
     Kind, fill,
-    guarded_rollouts::{BACK_WITH_CLAIMS, GUARDED, RELEASE, WATCH},
+    guarded_rollouts::{BACK_WITH_CLAIMS, GUARDED, IN_PLACE, RELEASE, WATCH},
     sleep::{self, Depth},
 };
 use serde_json::{Value, json};
@@ -121,10 +121,19 @@ fn deployment(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &PodDraft, is
 
     let mut annotations = BTreeMap::from([(RELEASE, GUARDED.to_owned())]);
     annotations.extend(health::unhealthy_after(draft, group));
+    // As in Docker, a change to one service leaves the others of its pod running.
+    let starts_first = deploy.update_order.as_ref().is_some_and(|order| order.value == "start-first");
+    if group.members.len() > 1 && (!starts_first || pod.is_exclusive) {
+        annotations.insert(IN_PLACE, "true".to_owned());
+    }
+
     let asks_for_rollback = deploy.update_failure_action.as_ref().is_some_and(|action| action.value == "rollback");
-    if leader.extension.rollback.unwrap_or(asks_for_rollback) {
+    let only_reads_host_paths =
+        !pod.has_data && !pod.claims.is_empty() && !draft.facts.workloads_with_unproven_data.contains(&leader.id);
+    if leader.extension.rollback.unwrap_or(asks_for_rollback) || only_reads_host_paths {
         annotations.insert(BACK_WITH_CLAIMS, "true".to_owned());
-    } else if leader.extension.rollback.is_some() && pod.claims.is_empty() {
+    }
+    if leader.extension.rollback == Some(false) && (pod.claims.is_empty() || only_reads_host_paths) {
         let reason = "a service without volumes always rolls back";
         draft.diagnostics.without_effect(&service.location, leader.key("x-minipod.rollback"), reason);
     }

@@ -13,6 +13,7 @@ use minipod_proto::{Resource, templates};
 
 use super::containers::{self, not_running_error};
 use super::deployed::DeployedProject;
+use super::edited_files;
 use super::process_args::{ProcessArgs, split_words};
 use crate::exits::DockerState;
 
@@ -50,6 +51,8 @@ pub async fn run(connection: &Connection, project: &ComposeOptions, options: &Co
     else {
         return Err(not_running_error(service, options.index));
     };
+
+    edited_files::warn_of_replaced(connection, &project, pod, &container).await;
 
     start.namespace.clone_from(&project.namespace);
     pod.name().clone_into(&mut start.pod);

@@ -1,12 +1,13 @@
 //! The commands that work on a deployed project. They need no Compose files, except for [`build`].
 //!
 //! [`deployed`] reads the project, and [`containers`] lists its containers as Docker would. [`lifecycle`] stops, starts
-//! and restarts services, in the [`order`] of their dependencies, and waits as [`progress`] decides. `up` and `down`
-//! use [`stopped`], [`scaling`] and [`run_pods`].
+//! and restarts services, in the [`order`] of their dependencies, and waits as [`progress`] decides. [`edited_files`]
+//! reports edits that do not arrive, or break a service. `up` and `down` use [`stopped`], [`scaling`] and [`run_pods`].
 
 pub mod build;
 mod containers;
 mod deployed;
+mod edited_files;
 pub mod exec;
 pub mod lifecycle;
 pub mod logs;

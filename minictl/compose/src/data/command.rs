@@ -30,15 +30,16 @@ pub struct ComposeDataArgs {
 
 #[derive(Debug, Subcommand)]
 enum DataCommand {
-    /// Copy the mounted paths of this machine into one PVC, which can move to other nodes. Run `down` first.
+    /// Copy the mounted paths of this machine into one PVC, which can move to other nodes. Small read-only paths become
+    /// copies. Run `down` first.
     Upload,
-    /// Copy the data out of its PVCs into this directory, and mount that from now on. What the directory has at those
-    /// paths is renamed. Run `down` first.
+    /// Copy the data out of its PVCs into this directory, and mount that from now on, also in place of read-only
+    /// copies. What the directory has at the paths of that data is renamed. Run `down` first.
     UseLocal,
     /// Mount this directory as it is from now on, after you have moved or copied the data here. Run `down` first.
     Relocate,
-    /// Write the mounted files that are missing here from their copies in the cluster, as after a restore. It
-    /// overwrites nothing.
+    /// Write the mounted files that are missing here from their copies in the cluster, as after a deletion or a
+    /// restore. It overwrites nothing.
     Recover,
     /// Upload a path again. The next `up` replaces the services' copy with it, and the old copy stays in the PVC.
     Refresh {

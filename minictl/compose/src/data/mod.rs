@@ -9,11 +9,13 @@
 //! | `report` | what `up` says about the places |
 //! | `command`, `switch` | `minictl compose data`, and its commands that move data |
 //! | `recover` | its command that writes lost files from their copies |
+//! | `snapshots` | what the real files have contained at earlier runs |
 
 mod command;
 mod recover;
 mod report;
 mod situation;
+pub mod snapshots;
 mod store;
 mod switch;
 mod tree_claim;
@@ -34,6 +36,7 @@ use minipod_compose::data_layout::{DataLayout, ProjectTree};
 use minipod_proto::Kind;
 
 pub use self::command::{ComposeDataArgs, run};
+pub use self::recover::is_copy_outdated;
 use self::report::DataMessage;
 use self::situation::Survey;
 use self::store::RecordStore;
@@ -42,7 +45,7 @@ use super::project::{ThisMachine, invalid_project_error};
 
 #[derive(Debug, Default, Args)]
 pub struct DataArgs {
-    /// Upload the mounted paths of a new project, even if this machine is a node.
+    /// Upload or copy the mounted paths of a new project, even if this machine is a node.
     #[arg(long)]
     upload: bool,
 }

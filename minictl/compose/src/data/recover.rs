@@ -1,5 +1,5 @@
 //! `minictl compose data recover`: writes the mounted files that this machine lacks from their copies in the cluster.
-//! After a restore on another machine, these ConfigMaps and Secrets are all that is left of them.
+//! After a deletion or a restore on another machine, these ConfigMaps and Secrets may be all that is left of them.
 
 use std::fs::{File, Permissions};
 use std::io::Write;
@@ -12,13 +12,16 @@ use minictl_core::error::CliError;
 use minictl_core::files;
 use minictl_core::view::text;
 use minipod_compose::data_decision::{MountedPath, mounted_paths};
+use minipod_compose::data_layout::normalized;
 use minipod_compose::object_name;
+use minipod_compose::real_files::{self, SnapshotEntry};
 use minipod_compose_file::ComposeProject;
-use minipod_proto::v1::{KeyToPath, Object, object};
+use minipod_proto::v1::{KeyToPath, Object, Pod, object};
 use minipod_proto::{Kind, templates};
 
-use super::create_directory;
+use super::{create_directory, snapshots};
 use crate::changes::is_workload;
+use crate::project::ThisMachine;
 use crate::stored;
 
 /// A file of this machine as the cluster has it.
@@ -32,10 +35,12 @@ struct CopiedFile {
 pub async fn run(connection: &Connection, project: &ComposeProject) -> Result<(), CliError> {
     let is_needed = |kind| matches!(kind, Kind::Deployment | Kind::Job | Kind::ConfigMap | Kind::Secret);
     let stored = stored::list(connection, &connection.namespace, is_needed).await?;
+    let sets = stored::replica_sets(connection, &connection.namespace).await?;
 
     let mut has_written = false;
     for mount in mounted_paths(project) {
-        for file in copied_files(&mount, &stored).unwrap_or_default() {
+        let of_snapshot = snapshot_files(connection, &mount, &stored, &sets).await;
+        for file in of_snapshot.or_else(|| copied_files(&mount, &stored)).unwrap_or_default() {
             if write_if_missing(&file)? {
                 print_progress!("{} recovered", text::line(&file.path.to_string_lossy()));
                 has_written = true;
@@ -58,11 +63,57 @@ pub fn has_files(object: &Object) -> bool {
     }
 }
 
+/// Whether the deployed service has a copy at the mount's target, and this machine has other files.
+pub fn is_copy_outdated(mount: &MountedPath, stored: &[Object]) -> bool {
+    let Some(copies) = copied_files(mount, stored) else { return false };
+    let local = real_files::read_entries(&ThisMachine, &mount.source);
+
+    let is_copied = |file: &SnapshotEntry| {
+        let path = file.path_below(&mount.source);
+        copies.iter().any(|copy| Some(&copy.path) == path.as_ref() && copy.content == file.bytes)
+    };
+    !local.is_empty() && (local.len() != copies.len() || !local.iter().all(is_copied))
+}
+
+/// The workload that has this container, and its pod template.
+fn workload_with<'a>(container: &str, stored: &'a [Object]) -> Option<(&'a Object, Pod)> {
+    let workloads = stored.iter().filter(|object| is_workload(object));
+    let mut with_pods = workloads.filter_map(|workload| Some((workload, templates::pod_of(workload)?)));
+
+    with_pods.find(|(_, pod)| pod.spec().container(container).is_some())
+}
+
+/// `None` if the deployed service has no real file at the mount's target. The newest snapshot may have a broken edit,
+/// so that of the last good revision comes first.
+async fn snapshot_files(
+    connection: &Connection,
+    mount: &MountedPath,
+    stored: &[Object],
+    sets: &[Object],
+) -> Option<Vec<CopiedFile>> {
+    let container = object_name(&mount.service);
+    let (workload, pod) = workload_with(&container, stored)?;
+    let file =
+        real_files::of_pod(&pod).into_iter().find(|file| file.container == container && file.target == mount.target)?;
+
+    let last_good = snapshots::of_last_good_revision(connection, workload, sets, &file).await;
+    let snapshot = last_good.filter(|good| !good.files.is_empty()).or_else(|| snapshots::find(stored, &file))?;
+
+    // A symbolic link stays, and gets its target back.
+    let link = std::fs::read_link(&mount.source).map(|target| normalized(&mount.source.with_file_name(target)));
+    let root = link.as_ref().unwrap_or(&mount.source);
+
+    let mut files = Vec::new();
+    for entry in snapshot.files {
+        files.push(CopiedFile { path: entry.path_below(root)?, mode: entry.mode & 0o777, content: entry.bytes });
+    }
+    Some(files)
+}
+
 /// `None` if the deployed service has no copy at the mount's target.
 fn copied_files(mount: &MountedPath, stored: &[Object]) -> Option<Vec<CopiedFile>> {
     let container = object_name(&mount.service);
-    let mut pods = stored.iter().filter(|object| is_workload(object)).filter_map(templates::pod_of);
-    let pod = pods.find(|pod| pod.spec().container(&container).is_some())?;
+    let (_, pod) = workload_with(&container, stored)?;
 
     let deployed = pod.spec().container(&container)?.volume_mounts.iter().find(|own| own.mount_path == mount.target)?;
     let volume = pod.spec().volumes.iter().find(|volume| volume.name == deployed.name)?;

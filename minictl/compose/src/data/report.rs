@@ -165,6 +165,8 @@ impl Reporter<'_> {
     fn copied(&self) -> Option<DataMessage> {
         let paths = self.paths(|mount| mount.place == MountPlace::Copy)?;
 
-        Some(DataMessage::Note(format!("edits of these read-only paths arrive with the next `up`: {paths}")))
+        Some(DataMessage::Note(format!(
+            "edits of these read-only paths arrive with the next `up`: {paths}. See: minictl compose data --help"
+        )))
     }
 }

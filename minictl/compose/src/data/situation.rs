@@ -8,7 +8,7 @@ use minictl_core::connection::Connection;
 use minictl_core::error::CliError;
 use minipod_client::{ClientError, Query};
 use minipod_compose::PROJECT_LABEL;
-use minipod_compose::data_decision::{BestMode, DataSituation, bind_sources, current_record};
+use minipod_compose::data_decision::{BestMode, DataSituation, current_record, mounted_paths};
 use minipod_compose::data_layout::{ClusterData, DataRecord, NodeFacts, StoredClaim};
 use minipod_compose_file::ComposeProject;
 use minipod_proto::host_paths::{self, HostPaths};
@@ -83,7 +83,7 @@ impl Survey {
             record,
             cluster,
             real_directory,
-            uncreatable_paths: bind_sources(project).into_iter().filter(|path| is_uncreatable(path)).collect(),
+            uncreatable_paths: sources(project).filter(|path| is_uncreatable(path)).collect(),
             user_home: std::env::var_os("HOME").map(PathBuf::from),
             best_mode,
             ..DataSituation::default()
@@ -158,11 +158,15 @@ fn stored_claims(objects: &[Object]) -> Result<BTreeMap<String, StoredClaim>, Cl
     Ok(claims)
 }
 
+fn sources(project: &ComposeProject) -> impl Iterator<Item = PathBuf> {
+    mounted_paths(project).into_iter().map(|mount| mount.source)
+}
+
 /// The mounted paths that lead through a symbolic link, each with the path that it really is.
 fn real_paths(project: &ComposeProject, record: Option<&DataRecord>) -> BTreeMap<PathBuf, PathBuf> {
     let recorded = record.into_iter().flat_map(|record| &record.mounts);
     let mut paths: Vec<PathBuf> = recorded.filter_map(|mount| mount.place.host_path()).map(Path::to_owned).collect();
-    paths.extend(bind_sources(project));
+    paths.extend(sources(project));
 
     let mut real: BTreeMap<PathBuf, PathBuf> = paths.iter().map(|path| (path.clone(), real_path(path))).collect();
     real.retain(|path, real| path != real);

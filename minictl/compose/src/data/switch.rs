@@ -54,7 +54,7 @@ impl<'a> Switcher<'a> {
             None if has_claims => layout.record.clone(),
             stored => current_record(stored.clone(), &situation.cluster),
         };
-        if record.tree.is_none() {
+        if record.tree.is_none() && record.mounts.is_empty() {
             let message = format!("the project {} has no mounted data in the cluster", connection.namespace);
             return Err(CliError::failed(message, "start it: minictl compose up"));
         }
@@ -77,16 +77,20 @@ impl<'a> Switcher<'a> {
     pub async fn upload(self) -> Result<(), CliError> {
         let Some((node, directory)) = self.record.local_directory() else {
             let hint = "to send a path again, use `minictl compose data refresh PATH`";
-            return Err(CliError::failed("the project's data is in PVCs already", hint));
+            return Err(CliError::failed("the project mounts no directory of a node", hint));
         };
-        self.check_node_has_answered()?;
-        if !self.survey.situation.is_at(node, directory) {
-            let message = format!("the project's data is in {} on node {node}", directory.display());
-            return Err(CliError::failed(message, "run the command there"));
+        let mut switch = self.planner().to_uploaded();
+
+        // A project that has only real files can leave a lost node, because any checkout has their copies.
+        if !switch.copies.is_empty() {
+            self.check_node_has_answered()?;
+            if !self.survey.situation.is_at(node, directory) {
+                let message = format!("the project's data is in {} on node {node}", directory.display());
+                return Err(CliError::failed(message, "run the command there"));
+            }
         }
         self.check_is_down().await?;
 
-        let mut switch = self.planner().to_uploaded();
         let claims: BTreeSet<&str> = switch.copies.iter().filter_map(|copy| copy.to.claim()).collect();
         for claim in claims {
             self.connection.client.create(tree_claim::on_node(&self.connection.namespace, claim, node)).await?;
@@ -107,7 +111,7 @@ impl<'a> Switcher<'a> {
 
     pub async fn use_local(self) -> Result<(), CliError> {
         let node = self.this_node()?;
-        let switch = self.planner().to_local(&node);
+        let switch = self.planner().to_local_without_copies(&node);
         if let Some(copy) = switch.copies.iter().find(|copy| copy.from.claim().is_none()) {
             return Err(CliError::failed(
                 format!("{} is not in a PVC, but in another directory of a node", copy.path.shown()),

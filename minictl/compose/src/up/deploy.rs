@@ -17,6 +17,7 @@ use minipod_proto::v1::Object;
 use super::super::changes::{ProjectChanges, ServiceGroup, find_by_kind_and_name};
 use super::super::closing::PortClosing;
 use super::super::context::UpContext;
+use super::super::data::snapshots;
 use super::super::follow::{NO_REPLICAS, ProjectWriter};
 use super::super::handover::NetworkBridges;
 use super::super::origin::ObjectOrigin;
@@ -232,6 +233,9 @@ async fn check_stages(writer: &ProjectWriter<'_>, outcome: &Outcome<'_>) -> Resu
         if let GroupStage::Failed(why) = stage {
             lines.push(text::line(&format!("service {}: {why}", group.title)).into_owned());
             lines.extend(writer.last_lines(group, &outcome.watched).await);
+            if let Some(workload) = outcome.workload(group) {
+                lines.extend(snapshots::unrestored_edits(writer.connection, group, workload, &writer.sets).await);
+            }
             first.get_or_insert(group.workload);
         }
     }

@@ -17,7 +17,7 @@ use super::super::images::{self, ImageArgs, PreparedImages};
 use super::super::networks::{self, NetworkFindings};
 use super::super::pins::{PullPolicy, SavedPins};
 use super::super::publishing::{self, ClusterAddresses, publishes_ports};
-use super::super::{data_warnings, docker_versions, image_facts, pull, renamed_volumes, saved_pins, stored};
+use super::super::{data_warnings, docker_versions, image_facts, pull, renamed_volumes, saved_pins, stages, stored};
 use super::checks;
 use super::planner::{self, Planner};
 
@@ -72,6 +72,8 @@ impl<'a> PreparedProject<'a> {
         let mut facts = ClusterFacts {
             publishing: cluster.for_translation(stored),
             data: data.layout.clone(),
+            snapshots: data::snapshots::facts(stored)?,
+            workloads_with_unproven_data: stages::workloads_with_unproven_data(stored),
             images: image_facts::remembered(stored)?,
             networks: networks.facts(),
             ..ClusterFacts::default()

@@ -4,7 +4,8 @@
 use minipod_api_types::revision_choice::{UndoPlan, has_same_content, plan_undo};
 use minipod_api_types::revision_record::RevisionRecord;
 use minipod_client::ClientError;
-use minipod_proto::Kind;
+use minipod_compose::real_files::{self, RealFile};
+use minipod_proto::{Kind, templates};
 
 use super::{CAUSE, check_not_paused};
 use crate::connection::Connection;
@@ -12,7 +13,7 @@ use crate::console::{print, print_note, print_warning};
 use crate::error::CliError;
 use crate::images::loaded;
 use crate::rollouts::view::guarded_rollout;
-use crate::view::text::in_namespace;
+use crate::view::text::{self, in_namespace};
 use crate::{targets, waiting};
 
 /// How a revision relates to the cluster's present objects. It omits what the user may not read.
@@ -22,6 +23,8 @@ struct RevisionContent {
     lost: Vec<String>,
     /// The ConfigMaps and Secrets that have changed since.
     changed: Vec<String>,
+    /// The host paths of a Compose service that have been edited since.
+    edited: Vec<String>,
 }
 
 pub async fn run(connection: &Connection, name: &str, number: Option<i64>) -> Result<(), CliError> {
@@ -30,6 +33,14 @@ pub async fn run(connection: &Connection, name: &str, number: Option<i64>) -> Re
 
     for part in &content.lost {
         print_warning!("{part} was deleted, so revision {} does not return exactly", target.number);
+    }
+    for path in &content.edited {
+        print_warning!(
+            "a rollback cannot restore {}, which has been edited. For the version of revision {}, wait for the \
+             rollout, move yours aside, and run `minictl compose data recover` and `minictl compose restart`",
+            text::line(path),
+            target.number
+        );
     }
     for source in &content.changed {
         print_note!(
@@ -60,7 +71,11 @@ async fn request(
         return Err(CliError::usage(format!("deployment/{name} has no {what}"), hint));
     };
 
-    let content = content_of(connection, &target).await?;
+    let present_pod = templates::pod_of(&stored).unwrap_or_default();
+    let target_pod = templates::pod_of(&deployment).unwrap_or_default();
+    let shared_files = real_files::shared_by(&target_pod, &present_pod);
+
+    let content = content_of(connection, &target, &shared_files).await?;
     if let Some(part) = content.lost.first()
         && number.is_none()
     {
@@ -81,14 +96,22 @@ async fn request(
     Ok((target, content))
 }
 
-async fn content_of(connection: &Connection, revision: &RevisionRecord) -> Result<RevisionContent, CliError> {
+/// `shared_files` are the real files that the revision and the present template both mount.
+async fn content_of(
+    connection: &Connection,
+    revision: &RevisionRecord,
+    shared_files: &[RealFile<'_>],
+) -> Result<RevisionContent, CliError> {
     let mut content = RevisionContent::default();
     for (source, copy) in revision.copy_names() {
         match connection.get(source.kind, &copy).await {
             Ok(copy) => {
                 let original = connection.get(source.kind, &source.name).await;
                 if original.is_ok_and(|original| !has_same_content(Some(&original), Some(&copy))) {
-                    content.changed.push(source.to_string());
+                    match shared_files.iter().find(|file| file.secret == source.name) {
+                        Some(file) => content.edited.push(file.path.display().to_string()),
+                        None => content.changed.push(source.to_string()),
+                    }
                 }
             }
             Err(ClientError::NotFound { .. }) => content.lost.push(format!("the earlier content of {source}")),

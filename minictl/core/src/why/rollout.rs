@@ -7,6 +7,7 @@ use minipod_api_types::image_pins::is_pinnable;
 use minipod_api_types::revision_choice::has_same_content;
 use minipod_api_types::revision_record::RevisionRecord;
 use minipod_api_types::rollout_sources::{ABSENT, SourceName, SourceTable};
+use minipod_compose::real_files;
 use minipod_proto::guarded_rollouts::{FailureKind, GuardVerdict, RolloutPhase, is_guarded};
 use minipod_proto::references::{Reference, references};
 use minipod_proto::v1::{Object, Pod, Secret};
@@ -82,7 +83,7 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
                         .any(|(changed, _)| *changed == source)
                 });
                 if is_old(connection, &set.meta().namespace, &source, &copy).await.unwrap_or(by_records) {
-                    more.push(format!("{users} of its pods still use an old content of {source}"));
+                    more.push(describe_old_content(deployment, set, &source, users));
                 }
             }
 
@@ -99,6 +100,20 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
 
     more.dedup();
     lines.extend(more.iter().map(|line| format!("  {}", text::line(line))));
+}
+
+/// The Secret may be only the snapshot of a host path, whose edit the pods of `set` see too.
+fn describe_old_content(deployment: &Object, set: &Object, source: &SourceName, users: usize) -> String {
+    let old_pod = templates::pod_of(set).unwrap_or_default();
+    let present_pod = templates::pod_of(deployment).unwrap_or_default();
+
+    match real_files::shared_by(&old_pod, &present_pod).into_iter().find(|file| file.secret == source.name) {
+        Some(file) => format!(
+            "{users} of its pods belong to a revision from before an edit of {}, which a rollback cannot restore",
+            file.path.display()
+        ),
+        None => format!("{users} of its pods still use an old content of {source}"),
+    }
 }
 
 /// Says which copies have the earlier contents of the `changed` sources. It omits deleted copies.

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `mounts` | the bind mounts of the files |
 //! | `places` | the place of each mount |
+//! | `read_only` | real files instead of copies |
 //! | `restored` | the record after a restore |
 //! | `backed_up` | `x-minipod.data.backup` |
 //! | `switch` | the commands of `minictl compose data` |
@@ -12,6 +13,7 @@
 mod backed_up;
 mod mounts;
 mod places;
+mod read_only;
 mod restored;
 pub mod switch;
 
@@ -94,8 +96,10 @@ pub fn decide(
     record.home_node = home_node(&record, cluster, &wanted);
 
     let mut diagnostics = Diagnostics::default();
-    let placer = MountPlacer { project, files, situation, wanted: &wanted, earlier: &record, tree: &tree, is_adopted };
-    let mut layout = placer.place_all(&mut diagnostics);
+    let pods = &mounts::pods(project);
+    let placer =
+        MountPlacer { project, files, situation, pods, wanted: &wanted, earlier: &record, tree: &tree, is_adopted };
+    let mut layout = placer.place_all(&mounts::configs(project, origin), &mut diagnostics);
 
     layout.is_decided = true;
     layout.cluster = cluster.clone();
@@ -141,14 +145,6 @@ pub fn mounted_paths(project: &ComposeProject) -> Vec<MountedPath> {
     }
 
     paths
-}
-
-/// The sources of the active services' bind mounts.
-#[must_use]
-pub fn bind_sources(project: &ComposeProject) -> Vec<PathBuf> {
-    let mounts = mounts::wanted(project, PathOrigin { project: &project.directory, user_home: None });
-
-    mounts.into_iter().map(|mount| mount.path.absolute).collect()
 }
 
 fn new_tree(situation: &DataSituation, extension: &ProjectExtension) -> ProjectTree {

@@ -7,7 +7,10 @@ use std::{
 
 use minipod_compose_file::ComposeProject;
 
-use super::{DataSituation, mounts::WantedMount};
+use super::{
+    DataSituation,
+    mounts::{WantedMount, WantedPod},
+};
 use crate::{
     data_layout::{
         DataLayout, DataRecord, MountPlace, PathKind, PathNames, PlacedMount, ProjectTree, RecordedMount, SINGLE_FILES,
@@ -19,7 +22,7 @@ use crate::{
     names::{directory_claim, label_of, mount_name, object_name, short_hash},
 };
 
-const LOST_COPY: &str = "the service has had a copy of this path, which is missing here or has no files. To get the files \
+const LOST_COPY: &str = "the service has had files at this path, which is missing here or has none. To get the files \
                          from the cluster, run `minictl compose data recover`. Or provide them, or remove the mount";
 
 /// Places the mounts of one `up`.
@@ -27,6 +30,7 @@ pub(super) struct MountPlacer<'a> {
     pub project: &'a ComposeProject,
     pub files: &'a dyn LocalFiles,
     pub situation: &'a DataSituation,
+    pub pods: &'a [WantedPod<'a>],
     pub wanted: &'a [WantedMount<'a>],
     pub earlier: &'a DataRecord,
     /// Where new mounts go.
@@ -52,7 +56,7 @@ pub(super) fn is_file(files: &dyn LocalFiles, path: &Path) -> bool {
     matches!(files.describe(path), Ok(LocalEntry::File { .. }))
 }
 
-fn has_only_directories(files: &dyn LocalFiles, path: &Path) -> bool {
+pub(super) fn has_only_directories(files: &dyn LocalFiles, path: &Path) -> bool {
     matches!(files.describe(path), Ok(LocalEntry::Directory))
         && files.list(path).is_ok_and(|entries| entries.iter().all(|entry| has_only_directories(files, entry)))
 }
@@ -67,17 +71,28 @@ pub(super) fn enclosing_place(among: &[RecordedMount], path: &PathNames) -> Opti
 
 impl MountPlacer<'_> {
     /// Fills in the mounts, the record and the uploads of a layout.
-    pub fn place_all(&self, diagnostics: &mut Diagnostics) -> DataLayout {
-        let mut layout = DataLayout { record: self.earlier.clone(), ..DataLayout::default() };
+    pub fn place_all(&self, configs: &[WantedMount], diagnostics: &mut Diagnostics) -> DataLayout {
+        let mut layout =
+            DataLayout { record: self.earlier.clone(), is_at_home: self.is_at_home(), ..DataLayout::default() };
         let mut known = self.earlier.mounts.clone();
 
-        for mount in self.wanted {
-            let place = self.place(mount, &known);
-            let kind = self.kind(mount, &place, &mut layout);
-            remember(&mut known, mount, &place, kind);
+        for mount in self.wanted.iter().chain(configs) {
+            let place = if mount.is_config { self.place_config(mount) } else { self.place(mount, &known) };
+            let placed = PlacedMount {
+                service: mount.service.to_owned(),
+                target: mount.target.clone(),
+                source: mount.source().clone(),
+                shown: mount.path.shown(),
+                is_read_only: mount.is_read_only,
+                kind: self.kind(mount, &place, &mut layout),
+                is_real_file: self.is_real_file(mount, &place),
+                is_config: mount.is_config,
+                place: place.clone(),
+            };
+            remember(&mut known, mount, &placed);
 
             let is_omitted = self.situation.omitted_services.contains(mount.service);
-            let is_lost_copy = self.is_lost_copy(mount, &place);
+            let is_lost_copy = self.is_lost_copy(mount, &place) || self.is_lost_real_file(mount);
             if is_lost_copy && !is_omitted {
                 diagnostics.refuse(&mount.location, mount.key(), format!("{}: {LOST_COPY}", mount.path.shown()));
             } else if let Some(obstacle) = self.obstacle(mount, &place) {
@@ -88,18 +103,10 @@ impl MountPlacer<'_> {
             if !(is_omitted && (is_lost_copy || matches!(place, MountPlace::Uploaded { .. }))) {
                 let upload = self.upload(mount, &place, &layout.uploads);
                 layout.uploads.extend(upload);
-                remember(&mut layout.record.mounts, mount, &place, kind);
+                remember(&mut layout.record.mounts, mount, &placed);
             }
 
-            layout.mounts.push(PlacedMount {
-                service: mount.service.to_owned(),
-                target: mount.target.clone(),
-                source: mount.source().clone(),
-                shown: mount.path.shown(),
-                is_read_only: mount.is_read_only,
-                place,
-                kind,
-            });
+            layout.mounts.push(placed);
         }
 
         if layout.mounts.iter().any(|mount| mount.place.is_project_data()) {
@@ -115,7 +122,7 @@ impl MountPlacer<'_> {
     fn place(&self, mount: &WantedMount, known: &[RecordedMount]) -> MountPlace {
         let was_copied = match self.recorded_place(mount) {
             Some(MountPlace::Copy) => true,
-            Some(place) => return place.clone(),
+            Some(place) => return self.follow_real_file(mount, place),
             None => false,
         };
 
@@ -126,8 +133,10 @@ impl MountPlacer<'_> {
             return self.among_claims(mount, known, was_copied);
         }
 
-        let is_known = enclosing_place(&self.earlier.mounts, &mount.path).is_some();
-        if self.is_copyable(mount) && (was_copied || !(is_known || self.needs_home_node(mount.service))) {
+        let mut data = self.earlier.mounts.iter().filter(|other| other.place.is_project_data() && !other.is_real_file);
+        let is_in_data = data.any(|other| mount.path.below(&other.path).is_some());
+        let prefers_original = || is_in_data || self.needs_home_node(mount.service) || self.may_be_real(mount);
+        if self.is_copyable(mount) && (was_copied || !prefers_original()) {
             return MountPlace::Copy;
         }
 
@@ -143,8 +152,7 @@ impl MountPlacer<'_> {
     /// What the pod expects at a path of the home node. Notes in `layout` if `up` has to create it, as Docker does.
     fn kind(&self, mount: &WantedMount, place: &MountPlace, layout: &mut DataLayout) -> Option<PathKind> {
         let MountPlace::Local { path, .. } = place else { return None };
-        let entry = self.earlier.mounts.iter().find(|recorded| is_entry_of(recorded, mount));
-        let recorded = entry.and_then(|entry| entry.kind);
+        let recorded = self.entry_of(mount).and_then(|entry| entry.kind);
         if recorded == Some(PathKind::Any) || self.situation.omitted_services.contains(mount.service) {
             return recorded;
         }
@@ -173,8 +181,13 @@ impl MountPlacer<'_> {
             && !written.any(|other| source != other.source() && source.starts_with(other.source()))
     }
 
+    /// What an earlier run has recorded about a mount.
+    pub fn entry_of(&self, mount: &WantedMount) -> Option<&RecordedMount> {
+        self.earlier.mounts.iter().find(|recorded| is_entry_of(recorded, mount))
+    }
+
     fn recorded_place(&self, mount: &WantedMount) -> Option<&MountPlace> {
-        self.earlier.mounts.iter().find(|recorded| is_entry_of(recorded, mount)).map(|recorded| &recorded.place)
+        self.entry_of(mount).map(|recorded| &recorded.place)
     }
 
     /// Whether a new path leads through a symbolic link. A backup of the directory around it may have only that link, so
@@ -186,7 +199,7 @@ impl MountPlacer<'_> {
     }
 
     /// Whether `minictl` runs in the directory that pods mount.
-    fn is_at_home(&self) -> bool {
+    pub fn is_at_home(&self) -> bool {
         matches!(self.tree, ProjectTree::Local { node, directory } if self.situation.is_at(node, directory))
     }
 
@@ -278,7 +291,7 @@ impl MountPlacer<'_> {
     }
 
     /// Whether a service writes, or has written, to the path, above it, or below it.
-    fn has_writer(&self, path: &PathNames) -> bool {
+    pub fn has_writer(&self, path: &PathNames) -> bool {
         let recorded = self.earlier.mounts.iter().filter(|other| other.is_written && other.place != MountPlace::Copy);
         let wanted = self.wanted.iter().filter(|other| !other.is_read_only);
 
@@ -440,11 +453,12 @@ fn is_entry_of(recorded: &RecordedMount, mount: &WantedMount) -> bool {
     recorded.service == mount.service && recorded.is_absolute == mount.is_absolute && recorded.path.is_same(&mount.path)
 }
 
-fn remember(record: &mut Vec<RecordedMount>, mount: &WantedMount, place: &MountPlace, kind: Option<PathKind>) {
+fn remember(record: &mut Vec<RecordedMount>, mount: &WantedMount, placed: &PlacedMount) {
     if let Some(recorded) = record.iter_mut().find(|recorded| is_entry_of(recorded, mount)) {
         recorded.is_written |= !mount.is_read_only;
-        recorded.place = place.clone();
-        recorded.kind = kind;
+        recorded.place = placed.place.clone();
+        recorded.kind = placed.kind;
+        recorded.is_real_file = placed.is_real_file;
         return;
     }
 
@@ -453,7 +467,8 @@ fn remember(record: &mut Vec<RecordedMount>, mount: &WantedMount, place: &MountP
         path: mount.path.clone(),
         is_absolute: mount.is_absolute,
         is_written: !mount.is_read_only,
-        place: place.clone(),
-        kind,
+        place: placed.place.clone(),
+        kind: placed.kind,
+        is_real_file: placed.is_real_file,
     });
 }

@@ -13,6 +13,7 @@ use crate::{
         DataLayout, DataRecord, MountPlace, NODE_CLAIM, PathNames, ProjectTree, RecordedMount, SINGLE_FILES,
         TREE_CLAIM, TREE_DIRECTORY, is_system_path, joined,
     },
+    files::SmallContent,
     local::LocalFiles,
 };
 
@@ -66,14 +67,33 @@ impl SwitchPlanner<'_> {
         switch
     }
 
-    /// Moves the paths of the home node into a new PVC.
+    /// Like [`Self::to_local`], and lets the next `up` choose again for each copy whose path this machine has.
+    #[must_use]
+    pub fn to_local_without_copies(&self, node: &str) -> DataSwitch {
+        let mut switch = self.to_local(node);
+
+        switch.record.mounts.retain(|mount| mount.place != MountPlace::Copy || self.small_content(mount).is_none());
+        switch
+    }
+
+    /// Moves the paths of the home node into a new PVC. A real file becomes a copy, so that its edits still arrive,
+    /// unless a copy would expose it to other users.
     #[must_use]
     pub fn to_uploaded(&self) -> DataSwitch {
         let numbered = (2..=self.situation.cluster.claims.len() + 1).map(|number| format!("{TREE_CLAIM}-{number}"));
         let mut names = std::iter::once(TREE_CLAIM.to_owned()).chain(numbered);
         let claim = names.find(|name| !self.situation.cluster.claims.contains_key(name)).unwrap_or_default();
 
-        let mut switch = self.plan(|mount| {
+        let mut record = self.record.clone();
+        for mount in record.mounts.iter_mut().filter(|mount| mount.is_real_file) {
+            if self.small_content(mount).is_some_and(|content| !content.has_private_file()) {
+                mount.place = MountPlace::Copy;
+                mount.kind = None;
+                mount.is_real_file = false;
+            }
+        }
+
+        let mut switch = SwitchPlanner { record: &record, ..*self }.plan(|mount| {
             let is_file = mount.place.host_path().is_some_and(|path| is_file(self.files, path));
             let sub_path = tree_path(Path::new(TREE_DIRECTORY), &mount.path, is_file);
             matches!(mount.place, MountPlace::Local { .. })
@@ -151,6 +171,13 @@ impl SwitchPlanner<'_> {
 
         moved.append(&mut kept);
         DataSwitch { copies, record: DataRecord { mounts: moved, ..self.record.clone() } }
+    }
+
+    /// What a copy of a mount would have. `None` if this machine cannot provide a complete one.
+    fn small_content(&self, mount: &RecordedMount) -> Option<SmallContent> {
+        let source = self.source_of(mount);
+
+        SmallContent::read(self.files, &source).filter(|content| content.is_complete(self.files, &source))
     }
 
     /// What a recorded path means on this machine.

@@ -52,7 +52,9 @@ const SYSTEM_PATHS: [&str; 9] = [
 pub struct DataLayout {
     /// Whether it was decided for a cluster.
     pub is_decided: bool,
-    /// The bind mounts of the active services.
+    /// Whether `up` runs in the directory that pods mount.
+    pub is_at_home: bool,
+    /// The bind mounts of the active services, and then their `configs` that could be real files.
     pub mounts: Vec<PlacedMount>,
     /// What to store before pods start. It also has the mounts of earlier runs.
     pub record: DataRecord,
@@ -85,6 +87,10 @@ pub struct PlacedMount {
     pub place: MountPlace,
     /// See [`RecordedMount::kind`].
     pub kind: Option<PathKind>,
+    /// See [`RecordedMount::is_real_file`].
+    pub is_real_file: bool,
+    /// Whether it is an entry of the service's `configs`.
+    pub is_config: bool,
 }
 
 /// A file or directory of this machine that goes into a PVC.

@@ -62,6 +62,10 @@ pub struct RecordedMount {
     /// For a [`MountPlace::Local`] whose service has been started: what must be at the path.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<PathKind>,
+    /// Whether it is a [real file](crate::real_files) while its place is [`MountPlace::Local`]. Only a new mount can
+    /// become one, because that changes the pod template.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_real_file: bool,
 }
 
 /// What a pod expects at a path of the home node. It waits while that is missing, as after the directory was renamed

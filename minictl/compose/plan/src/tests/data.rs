@@ -1,5 +1,7 @@
 //! Tests where mounts go in sequences of `up` from different machines, and what the pods then mount.
 
+mod real_files;
+
 use std::{collections::BTreeMap, path::Path};
 
 use minipod_compose_file::{ComposeOptions, ComposeProblems, ComposeProject, InputsInMemory, load_project};
@@ -15,7 +17,9 @@ use crate::{
     ClusterFacts, ComposePlan, DeclaredClaim, PinnedImages,
     data_decision::{BestMode, DataSituation, decide, switch::SwitchPlanner},
     data_layout::{DataLayout, MountPlace, NodeFacts, StoredClaim},
-    declared_claims, translate_for,
+    declared_claims,
+    real_files::{FileSnapshot, SnapshotFacts},
+    translate_for,
 };
 
 /// Files next to every `compose.yaml`.
@@ -30,6 +34,7 @@ struct World {
     project: ComposeProject,
     files: InputsInMemory,
     layout: DataLayout,
+    snapshots: SnapshotFacts,
     plan: ComposePlan,
 }
 
@@ -47,6 +52,7 @@ impl World {
             project: ComposeProject::default(),
             files: InputsInMemory::default(),
             layout: DataLayout::default(),
+            snapshots: SnapshotFacts::default(),
             plan: ComposePlan::default(),
         };
         world.at(Some("a"), DIRECTORY)
@@ -82,7 +88,8 @@ impl World {
 
         self.project = load_project(&options, &inputs)?;
         self.layout = decide(&self.project, &inputs, &self.situation)?;
-        let facts = ClusterFacts { data: self.layout.clone(), ..ClusterFacts::default() };
+        let facts =
+            ClusterFacts { data: self.layout.clone(), snapshots: self.snapshots.clone(), ..ClusterFacts::default() };
         self.plan = translate_for(&self.project, &inputs, &PinnedImages::new(), &facts)?;
 
         let json = serde_json::to_string(&self.layout.record).unwrap();
@@ -129,7 +136,9 @@ impl World {
                     root: host_paths(object).map(|paths| paths.root.into()),
                     volume_identity,
                 });
-            } else if object.kind_of() == Some(Kind::ConfigMap) {
+            } else if matches!(object.kind_of(), Some(Kind::ConfigMap | Kind::Secret)) {
+                self.snapshots.stored.extend(FileSnapshot::of_secret(object).map(|snapshot| (name.clone(), snapshot)));
+                self.snapshots.new_salt.push('x');
                 self.situation.stored_copies.insert(name);
             } else if let Some(pod) = templates::pod_of(object) {
                 cluster.workloads.insert(name, claims::of_pod(&pod).into_iter().map(str::to_owned).collect());
@@ -205,9 +214,9 @@ fn a_mount_is_the_real_path_on_a_node_and_an_upload_from_elsewhere() {
         (".:/d", "/home/anna/shop +project-paths", "project-files:project"),
         ("~/media:/d", "/home/anna/media +node-paths", "project-files:outside/media-"),
         ("/srv/media:/d", "/srv/media +node-paths", "/srv/media +node-paths"),
-        ("./site:/d:ro", "copy", "copy"),
+        ("./site:/d:ro", "/home/anna/shop/site +project-paths", "copy"),
         ("./key.private:/d:ro", "/home/anna/shop/key.private +project-paths", "copy"),
-        ("./app.conf:/d:ro, rows:/e", "copy rows:", "copy rows:"),
+        ("./app.conf:/d:ro, rows:/e", "/home/anna/shop/app.conf rows: +project-paths", "copy rows:"),
         ("./app.conf:/d:ro, ./data:/e", "/home/anna/shop/app.conf /home/anna/shop/data +", "copy project-files:"),
     ] {
         for (world, expected) in [(World::at_node(), on_node), (World::at_laptop(), from_laptop)] {
@@ -522,7 +531,9 @@ fn a_checkout_that_lacks_a_copied_file_does_not_replace_it_with_a_directory() {
     let mut old_cluster = World::at_node();
     old_cluster.situation.best_mode = BestMode::Claims;
 
-    let started = [World::at_node(), World::at_laptop(), old_cluster].map(|world| world.up(&complete));
+    let visited = World::at_node().up(&services(&[DB])).at(None, "/tmp/ci/shop");
+
+    let started = [visited, World::at_laptop(), old_cluster].map(|world| world.up(&complete));
     for world in started.into_iter().chain([World::of_earlier_release(&complete)]) {
         assert_eq!(world.mounts("app"), "copy");
         let again = || World { situation: world.situation.clone(), ..World::at_node() };

@@ -20,7 +20,7 @@ use minipod_compose_file::ComposeOptions;
 use self::starting::{RunningContainers, WorkloadStart};
 use super::deployed::DeployedProject;
 use super::order::{self, DependencyGraph};
-use super::stopped;
+use super::{edited_files, stopped};
 use crate::docker_data::{self, DockerSharingArgs};
 use crate::docker_versions::{self, EngineArgs};
 use crate::record::StartCondition;
@@ -142,7 +142,7 @@ pub async fn start(
         try_join_all(starts).await?;
     }
 
-    Ok(())
+    edited_files::check_start(connection, &project, &chosen).await
 }
 
 pub async fn restart(
@@ -159,6 +159,7 @@ pub async fn restart(
     let workloads = chosen.iter().filter_map(|name| project.workload(name));
     stopped::check_records(workloads.clone())?;
     host_paths::check(connection, workloads.clone()).await?;
+    host_paths::check_real_files(connection, &selected).await?;
     docker_data::check_start(connection, &options.docker, &project.files.name, workloads).await?;
 
     let containers = Vec::from_iter(selected.into_iter().map(|service| service.container));
@@ -174,5 +175,5 @@ pub async fn restart(
         try_join_all(starts).await?;
     }
 
-    Ok(())
+    edited_files::check_start(connection, &project, &chosen).await
 }

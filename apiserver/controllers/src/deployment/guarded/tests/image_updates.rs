@@ -159,6 +159,27 @@ fn a_host_path_is_backed_up_through_the_claim_that_stands_for_it() {
 }
 
 #[test]
+fn host_paths_that_no_pod_writes_need_no_backup() {
+    for (entry, expected) in [("conf", 0), ("data", 1)] {
+        let mut world = World::stateless("");
+        world.cluster.change("PersistentVolumeClaim data", |object| {
+            let mut claim = object.as_claim().expect("a claim").clone();
+            let paths = HostPaths { root: "/srv".into(), entries: vec![entry.into()] };
+            claim.change_data(|data| data.host_paths = Some(paths)).expect("a readable record");
+            claim.bind("one");
+            *object = claim.into();
+        });
+        world.cluster.add(
+            "kind: Pod\nmetadata: {name: db}\nspec: {volumes: [{name: v, hostPath: {path: /srv/data}}], containers: \
+             [{name: c, image: good, volumeMounts: [{name: v, mountPath: /v}]}]}",
+        );
+
+        world.move_tag("good-2").start_next_run().run(60);
+        assert_eq!(world.cluster.created(Kind::BackupPlan), expected, "{entry}");
+    }
+}
+
+#[test]
 fn a_failed_stale_edited_or_rejected_backup_allows_no_update() {
     let mut world = World::updating("", CLAIM);
     world.cluster.admission = Some(|_, object| (object.kind_of() == Some(Kind::BackupPlan)).then_some("over quota"));
