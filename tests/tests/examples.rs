@@ -1,5 +1,6 @@
 //! Runs the examples of `deploy/examples` on a cluster of real processes and checks them in the API and in the kernel.
 
+mod in_place;
 mod overlap;
 mod rollouts;
 

@@ -14,9 +14,9 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("zsh", "zsh/vendor-completions/_minictl"),
     ("fish", "fish/vendor_completions.d/minictl.fish"),
 ];
-/// This example needs Tomcat's image, which is larger than the whole rest of the release, so the release leaves the
-/// example out.
-const LEFT_OUT: &str = "tomcat-war.yaml";
+/// These examples need Tomcat's image, which is larger than the whole rest of the release, so the release leaves them
+/// out.
+const LEFT_OUT: [&str; 2] = ["tomcat-in-place.yaml", "tomcat-war.yaml"];
 
 /// Copies the binaries without their debug symbols, and creates the symbolic links. If `symbols` is given, the debug
 /// symbols are saved in that directory.
@@ -47,8 +47,9 @@ pub fn examples(platform: Platform, prefix: &Path) -> Result<(), String> {
     let archives = ["busybox.oci.tar", "toolbox.oci.tar"].map(|name| platform.images_dir().join(name));
     copy_into(archives, &prefix.join("share/minipod/images"))?;
     copy_into(run::entries(&run::root().join("deploy/extensions"))?, &prefix.join("share/minipod/extensions"))?;
-    let manifests = run::entries(&run::root().join("deploy/examples"))?;
-    copy_into(manifests.into_iter().filter(|file| !file.ends_with(LEFT_OUT)), &prefix.join("share/minipod/examples"))
+    let mut manifests = run::entries(&run::root().join("deploy/examples"))?;
+    manifests.retain(|file| !LEFT_OUT.iter().any(|name| file.ends_with(name)));
+    copy_into(manifests, &prefix.join("share/minipod/examples"))
 }
 
 /// Runs the binaries to generate their man pages and completion scripts.
