@@ -10,6 +10,7 @@
 //! | `stored`, `scope` | the project's objects in the cluster, and which of them these files may touch |
 //! | `changes`, `closing`, `preview` | what `up` applies, closes and removes, and the output of a dry run |
 //! | `follow`, `stages`, `exits` | starts the services in order, and waits for them |
+//! | `restart` | what `up` restarts without a change in the files |
 //! | `handover` | keeps the old pods reachable during a rollout |
 //! | `annotations`, `origin`, `record` | the records on objects, and that of the last good `up` |
 //! | `images`, `engine`, `build_order` | builds and loads images |
@@ -49,6 +50,7 @@ mod pull;
 mod record;
 mod removal;
 mod renamed_volumes;
+mod restart;
 mod run;
 mod saved_pins;
 mod scope;

@@ -69,16 +69,18 @@ impl Template {
         }
     }
 
-    pub fn to_container(self, origin: Origin) -> Json {
+    pub fn to_container(self, setup: Setup) -> Json {
+        let mounts = if setup.volume { json!([{"name": "data", "mountPath": "/data"}]) } else { json!([]) };
         json!({
             "name": "c",
             "image": self.tag,
-            "imagePullPolicy": if origin == Origin::PulledAlways { "Always" } else { "IfNotPresent" },
+            "imagePullPolicy": if setup.origin == Origin::PulledAlways { "Always" } else { "IfNotPresent" },
             "env": [
                 {"name": "SETTING", "value": self.setting.name()},
                 {"name": "RESTART", "value": self.restart.to_string()},
             ],
             "envFrom": [{"configMapRef": {"name": CONFIG_MAP}}, {"secretRef": {"name": SECRET}}],
+            "volumeMounts": mounts,
         })
     }
 }
@@ -152,10 +154,9 @@ pub fn claim(app: &str) -> String {
 }
 
 pub fn deployment(app: &str, template: Template, setup: Setup) -> String {
-    let mut pod = json!({"containers": [template.to_container(setup.origin)]});
+    let mut pod = json!({"containers": [template.to_container(setup)]});
     if setup.volume {
         pod["volumes"] = json!([{"name": "data", "persistentVolumeClaim": {"claimName": app}}]);
-        pod["containers"][0]["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
     }
 
     let document = json!({

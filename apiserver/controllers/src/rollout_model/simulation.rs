@@ -228,7 +228,7 @@ impl Simulation {
         self.previous_template = Some(web.manifests.template);
         web.edit(Manifests { template, ..web.manifests }, &self.published);
 
-        let container = template.to_container(web.setup.origin);
+        let container = template.to_container(web.setup);
         self.patch(&json!({"spec": {"template": {"spec": {"containers": [container]}}}}));
     }
 

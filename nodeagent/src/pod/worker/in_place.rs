@@ -82,7 +82,8 @@ impl Worker {
         }
 
         let grace_ms = self.spec.grace_ms;
-        self.begin_restart_drain(grace_ms);
+        // A short grace period must not cut the drain short: nothing else bounds this stop.
+        self.begin_restart_drain(u64::MAX);
         let deadline_ms = boot_ms().saturating_add(grace_ms);
         for name in due {
             let message = format!("Stopping container {name}, because a rollout replaces it");
