@@ -38,6 +38,7 @@ pub mod stages;
 pub mod state;
 pub mod status;
 pub mod step_permits;
+pub mod stop_signal;
 pub mod termination;
 pub mod volume_hooks;
 pub mod worker;

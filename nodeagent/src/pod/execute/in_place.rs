@@ -11,8 +11,18 @@ use super::image::obtain_image;
 use super::listener::has_listener;
 use super::{StepContext, StepError, StepOutput, container, threads, unless_cancelled};
 use crate::devices::DeviceEdits;
+use crate::pod::stop_signal::is_discarded;
 use crate::report::chain;
 use crate::volumes::configuration;
+
+/// What the processes of the version that is being replaced do.
+#[derive(Debug, Clone, Copy)]
+pub struct OldContainer {
+    /// Whether one listens on a port.
+    pub listens: bool,
+    /// Whether the kernel would discard the stop signal.
+    pub ignores_stop_signal: bool,
+}
 
 /// Whether the container's latest run has another version than the pod's spec.
 pub(super) fn is_outdated(context: &StepContext, name: &str) -> bool {
@@ -29,7 +39,7 @@ pub(super) async fn prepare(context: &StepContext, name: &str) -> Result<StepOut
 
     let context = StepContext { image: Some(image.clone()), ..context.clone() };
     let name = name.to_owned();
-    let old_listens = threads::run(move || {
+    let old = threads::run(move || {
         for volume in configuration_of(&context, &name) {
             configuration::check(&context.pod, volume, &context.host.pod_context(&context.pod))
                 .map_err(|error| StepError::Config(chain(&error)))?;
@@ -38,10 +48,16 @@ pub(super) async fn prepare(context: &StepContext, name: &str) -> Result<StepOut
         prepare_run(&context, &name, context.attempt + 1, &DeviceEdits::default(), RunPurpose::DryRun)?;
 
         let pod_cgroup = Cgroups::detect()?.pod(context.host.cgroup_root(), &context.uid.0);
-        Ok(has_listener(&pod_cgroup.child(&format!("{name}.{}", context.attempt)).processes(), &[]))
+        let pids = pod_cgroup.child(&format!("{name}.{}", context.attempt)).processes();
+        let process = context.record.containers.get(&name).and_then(|record| record.process.as_ref());
+        let signal = process.map(|process| process.stop_signal).filter(|signal| *signal > 0);
+        Ok(OldContainer {
+            listens: has_listener(&pids, &[]),
+            ignores_stop_signal: signal.is_some_and(|signal| is_discarded(signal, &pids)),
+        })
     });
 
-    Ok(StepOutput::Successor { old_listens: old_listens.await?, image, origin })
+    Ok(StepOutput::Successor { old: old.await?, image, origin })
 }
 
 /// Gives a container that is about to start the files of the pod's present revision, and removes those of volumes that

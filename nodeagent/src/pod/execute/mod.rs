@@ -58,6 +58,7 @@ use sandbox::{attach_network, create_sandbox, detach_network, stop_sandbox};
 pub use containers::make_mount_points;
 pub use error::StepError;
 pub use image::ImageOrigin;
+pub use in_place::OldContainer;
 pub use sidecars::PreparedSidecar;
 
 /// The data that a step needs, as it was when the step began.
@@ -111,8 +112,8 @@ pub enum StepOutput {
         image: Arc<ImageRecord>,
         /// How the node got the image.
         origin: ImageOrigin,
-        /// Whether the old version listens on a port.
-        old_listens: bool,
+        /// The version that it replaces.
+        old: OldContainer,
     },
     /// A process of the container listens on its port.
     Listens,

@@ -11,12 +11,16 @@ use super::Worker;
 use super::app_ports::has_probe;
 use crate::api::events::Severity;
 use crate::clock::boot_ms;
+use crate::pod::execute::OldContainer;
 use crate::pod::plan::Plan;
 use crate::pod::plan::in_place::{begin_revision, due_to_stop};
 use crate::pod::plan::model::{Kind, PendingKill, REPLACED, Step};
 
 /// How often the worker checks whether the new containers listen.
 const CHECK_MS: u64 = 50;
+/// The grace period of a container that never learns of its stop. It only has to finish its last requests, and the
+/// clients wait meanwhile.
+const GRACE_WITHOUT_SHUTDOWN_MS: u64 = 5_000;
 
 /// The state of an update that does not survive the agent.
 #[derive(Default)]
@@ -29,6 +33,8 @@ pub(super) struct InPlaceState {
     /// Whether one of `listeners` has yet to listen again.
     is_awaiting_listeners: bool,
     listening: JoinSet<()>,
+    /// The old containers that have no way to learn of their stop.
+    without_shutdown: BTreeSet<String>,
 }
 
 impl Worker {
@@ -68,9 +74,18 @@ impl Worker {
     }
 
     /// Records what the preparation of a container's new version has found out about the old one.
-    pub(super) fn record_old_listener(&mut self, name: &str, listens: bool) {
-        if listens && self.pod.spec().container(name).is_some_and(|container| !has_probe(container)) {
-            self.in_place.get_or_insert_default().listeners.insert(name.to_owned());
+    pub(super) fn record_old_container(&mut self, name: &str, old: OldContainer) {
+        let Some(container) = self.pod.spec().container(name) else { return };
+        let has_stop_hook = container.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.pre_stop.is_some());
+        let state = self.in_place.get_or_insert_default();
+
+        if old.listens && !has_probe(container) {
+            state.listeners.insert(name.to_owned());
+        }
+        if old.ignores_stop_signal && !has_stop_hook {
+            state.without_shutdown.insert(name.to_owned());
+        } else {
+            state.without_shutdown.remove(name);
         }
     }
 
@@ -81,16 +96,16 @@ impl Worker {
             return;
         }
 
-        let grace_ms = self.spec.grace_ms;
         // A short grace period must not cut the drain short: nothing else bounds this stop.
         self.begin_restart_drain(u64::MAX);
-        let deadline_ms = boot_ms().saturating_add(grace_ms);
         for name in due {
             let message = format!("Stopping container {name}, because a rollout replaces it");
             self.container_event(&name, Severity::Normal, "Killing", message);
 
             let state = self.in_place.get_or_insert_default();
             state.is_awaiting_listeners |= state.listeners.contains(&name);
+            let limit_ms = if state.without_shutdown.contains(&name) { GRACE_WITHOUT_SHUTDOWN_MS } else { u64::MAX };
+            let deadline_ms = boot_ms().saturating_add(self.spec.grace_ms.min(limit_ms));
             let kill = PendingKill { why: REPLACED.to_owned(), deadline_ms };
             self.observed.containers.entry(name).or_default().pending_kill = Some(kill);
         }

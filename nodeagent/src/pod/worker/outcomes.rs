@@ -140,8 +140,8 @@ impl Worker {
                     self.record_prepared_sidecar(name, *injected);
                 }
             }
-            (Step::PrepareImage { name, .. }, StepOutput::Successor { image, origin, old_listens }) => {
-                self.record_old_listener(name, old_listens);
+            (Step::PrepareImage { name, .. }, StepOutput::Successor { image, origin, old }) => {
+                self.record_old_container(name, old);
                 if self.observed.is_live(name) {
                     // The record describes the image that runs. The next one is looked up again after the exit.
                     self.observed.containers.entry(name.clone()).or_default().image = Image::Ready;
