@@ -6,6 +6,9 @@ metadata:
   name: pricing-calls
 spec:
   gatewayClassName: minipod
+  # Only pods and nodes reach the Gateway, even if the cluster has an address pool or a load balancer.
+  addresses:
+    - type: minipod.dev/ClusterIP
   listeners:
     - {name: grpc, protocol: HTTP, port: 9000}
 ---

@@ -1,7 +1,9 @@
 //! Tests that requests through an Ingress, and calls through the example GRPCRoute, decide guarded rollouts.
+//! No outside client may reach that example.
 
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::net::{Ipv4Addr, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -21,6 +23,7 @@ use crate::manual::shell::Shell;
 
 const EXAMPLE: &str = include_str!("../../../deploy/extensions/grpc-route.yaml");
 const INTERVAL: Duration = Duration::from_millis(100);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The test site as a guarded Deployment that responds with this status.
 fn web_app(status: u16) -> String {
@@ -43,7 +46,7 @@ fn pricing_app(code: Code) -> String {
 fn start_calls(cluster: &Cluster, address: &str) -> Arc<Mutex<BTreeSet<String>>> {
     let netns = File::open(cluster.local.names().netns_path(0)).expect("the node");
     let endpoint = Endpoint::from_shared(format!("http://{address}:9000")).expect("a URL");
-    let endpoint = endpoint.connect_timeout(Duration::from_secs(1));
+    let endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT);
     let pods = Arc::new(Mutex::new(BTreeSet::new()));
     let shared_pods = Arc::downgrade(&pods);
 
@@ -64,10 +67,28 @@ fn start_calls(cluster: &Cluster, address: &str) -> Arc<Mutex<BTreeSet<String>>>
     pods
 }
 
+/// The example with the usual address type is the control: an outside client reaches that one at the pool's address.
+async fn assert_example_is_internal(cluster: &Cluster, shell: &Shell, pool: Ipv4Addr) {
+    let is_open = |address: Ipv4Addr| TcpStream::connect_timeout(&(address, 9000).into(), CONNECT_TIMEOUT).is_ok();
+    let service_type = "minictl get service pricing-calls-minipod -o jsonpath='{.spec.type}'";
+    assert_eq!(shell.output_of(service_type).trim(), "ClusterIP");
+    assert!(!is_open(pool) && !is_open(node_ip(cluster, 0)));
+
+    shell.save("open.yaml", &EXAMPLE.replace("minipod.dev/ClusterIP", "IPAddress"));
+    shell.output_of("minictl apply -f open.yaml");
+    wait::until_true("the control to open", || is_open(pool)).await;
+
+    shell.output_of("minictl apply -f routes.yaml");
+    until_printed(shell, service_type, "ClusterIP").await;
+    wait::until_true("the example to close again", || !is_open(pool)).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn ready_versions_that_fail_requests_or_grpc_calls_roll_back() {
     let cluster = Cluster::start(&[("node-a", "1Gi")]).await;
     let shell = Shell::new(&cluster);
+    let pool = web::free_address(&cluster, 201);
+    shell.output_of(&format!("minictl address set --pool {pool}"));
     shell.save("definitions.yaml", &web::definitions());
     shell.save("routes.yaml", &[EXAMPLE.to_owned(), ingress("web", HOST)].join("---\n"));
     shell.save("good.yaml", &[web_app(200), pricing_app(Code::NotFound)].join("---"));
@@ -105,5 +126,6 @@ async fn ready_versions_that_fail_requests_or_grpc_calls_roll_back() {
 
     drop(pods);
     load.stop();
+    assert_example_is_internal(&cluster, &shell, pool).await;
     cluster.local.stop().expect("taken down");
 }

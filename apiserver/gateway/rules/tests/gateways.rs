@@ -391,6 +391,38 @@ fn the_service_of_a_gateway_is_repaired_and_no_other_is_taken() {
 }
 
 #[test]
+fn an_internal_gateway_has_only_a_cluster_ip_even_if_it_is_listed_as_shared() {
+    let gateways = [NodeGateway { node: "a", address: Ipv4Addr::new(10, 0, 0, 2), is_ready: true }];
+    for (addresses, is_internal) in [("[]", false), ("[{type: minipod.dev/ClusterIP}]", true)] {
+        let mut world = World::with_gateway(&[HTTP]);
+        world.put(
+            "edge/Gateway/main",
+            &format!("gatewayClassName: minipod, listeners: [{HTTP}], addresses: {addresses}"),
+        );
+        let table = world.route("a/HTTPRoute/r", "hostnames: [a.example]", &[&to("one", "")]).table();
+        assert_eq!(table.through_gateway("GET a.example/", &[]), "a/one:80");
+
+        for balancer in [LoadBalancerProvider::Pool, LoadBalancerProvider::ThirdParty] {
+            let cluster =
+                Cluster { inner_ports: &world.inner_ports, balancer, gateways: &gateways, shared_addresses: &[] };
+            let plan = table.outcome.gateways[&source("edge/Gateway/main")].plan(&cluster, None, None);
+            let service = Service::of_document(&plan.service.expect("a Service"));
+            assert_eq!(service.spec.may_have_external_addresses(), !is_internal, "{addresses} {balancer:?}");
+        }
+
+        world.settings = map(&[("shared-gateways", "edge/main")]);
+        assert_eq!(world.table().site("a.example").is_some(), !is_internal, "{addresses}");
+    }
+
+    for wrong in ["{type: minipod.dev/ClusterIp}", "{type: minipod.dev/ClusterIP, value: 10.43.0.9}"] {
+        let mut world = World::with_gateway(&[HTTP]);
+        world
+            .put("edge/Gateway/main", &format!("gatewayClassName: minipod, listeners: [{HTTP}], addresses: [{wrong}]"));
+        assert!(world.reasons("edge/Gateway/main", "").starts_with("UnsupportedAddress"), "{wrong}");
+    }
+}
+
+#[test]
 fn a_shared_gateway_says_that_it_ignores_the_source_ranges_of_its_service() {
     let mut world = World::with_gateway(&[HTTP]);
     let ranges = json!({"spec": {"loadBalancerSourceRanges": ["192.0.2.0/24"]}});

@@ -25,6 +25,8 @@ use crate::{
 
 /// The maximum number of Gateway ports per namespace. Each is a socket in every node's gateway.
 const NAMESPACE_PORTS: usize = 256;
+/// The address type of an internal Gateway. A controller that does not know it refuses the Gateway.
+const CLUSTER_IP_TYPE: &str = "minipod.dev/ClusterIP";
 
 /// A Gateway of one of minipod's classes.
 pub struct Gateway {
@@ -34,6 +36,8 @@ pub struct Gateway {
     pub(super) listeners: Vec<Listener>,
     /// Whether the Gateway is *shared*: its ports 80 and 443 also receive requests from the same ports on the nodes.
     pub(super) is_shared: bool,
+    /// Whether its spec asks for a cluster IP only. Such a Gateway is never shared.
+    pub(super) is_internal: bool,
     /// The address that its spec requests.
     pub(super) address: Option<Ipv4Addr>,
     pub(super) infrastructure: Infrastructure,
@@ -77,8 +81,11 @@ impl Gateway {
         context: &mut GatewayApiContext<'a>,
         object: &'a ApiObject,
         spec: &GatewaySpec,
-        is_shared: bool,
+        may_be_shared: bool,
     ) -> Gateway {
+        let is_internal = spec.addresses.iter().any(|address| address.r#type == CLUSTER_IP_TYPE);
+        let is_shared = may_be_shared && !is_internal;
+
         let source = &object.source;
         let mut listeners: Vec<Listener> = spec.listeners.iter().map(|it| Listener::read(source, spec, it)).collect();
         mark_conflicts(&mut listeners);
@@ -130,6 +137,7 @@ impl Gateway {
             accepted,
             listeners,
             is_shared,
+            is_internal,
             address: address.unwrap_or_default(),
             infrastructure: spec.infrastructure.clone(),
             ignored_ranges,
@@ -161,11 +169,16 @@ fn ignored_ranges(context: &mut GatewayApiContext<'_>, gateway: &Source) -> Opti
 
 fn wanted_address(spec: &GatewaySpec) -> Result<Option<Ipv4Addr>, ConditionFailure> {
     let unsupported = |found: String| {
-        let message = format!("spec.addresses: found {found}: write one IPv4 address of the pool, or none");
+        let message = format!(
+            "spec.addresses: found {found}: write one IPv4 address of the pool, the type {CLUSTER_IP_TYPE} without a \
+             value, or none"
+        );
         ConditionFailure::new("UnsupportedAddress", message)
     };
     match &spec.addresses[..] {
         [] => Ok(None),
+        [one] if one.r#type == CLUSTER_IP_TYPE && one.value.is_empty() => Ok(None),
+        [one] if one.r#type == CLUSTER_IP_TYPE => Err(unsupported(quoted(&one.value))),
         [one] if !matches!(one.r#type.as_str(), "" | "IPAddress") => {
             Err(unsupported(format!("the type {}", quoted(&one.r#type))))
         }

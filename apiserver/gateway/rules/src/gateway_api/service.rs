@@ -169,7 +169,7 @@ impl Gateway {
     /// The stored spec with the fields that the gateway sets.
     fn spec(&self, balancer: LoadBalancerProvider, ports: &[(u16, u16)], stored: &ServiceSpec) -> ServiceSpec {
         // A shared Gateway uses the same addresses as the Ingresses, so a pool address would be wasted.
-        let is_balanced = balancer != LoadBalancerProvider::Absent && !self.is_shared;
+        let is_balanced = balancer != LoadBalancerProvider::Absent && !self.is_shared && !self.is_internal;
         let has_node_ports = is_balanced && balancer == LoadBalancerProvider::ThirdParty;
         let port = |&(number, inner): &(u16, u16)| {
             let present = stored.ports.iter().find(|port| port.port == i64::from(number));
