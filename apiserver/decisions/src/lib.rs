@@ -8,8 +8,10 @@
 //! | [`exposure`] | which Service first requested a port on the nodes or at an external IP |
 //! | [`restrictions`] | which restrictions of published ports cannot hold |
 //! | [`service_ranges`] | which ServiceCIDRs allocate addresses to Services |
+//! | [`service_selection`] | which Services select a pod or a workload |
 //! | [`quota`], [`limits`] | whether a namespace admits a new object |
 //! | [`sidecar`] | the injected sidecars of a pod |
+//! | [`in_place`] | which containers of a pod a new revision replaces |
 //! | [`rollout_analysis`] | whether a new version works, and how many pods may get it at a time |
 //! | [`target_ports`] | at which port a Service reaches the pods of an earlier revision |
 //! | [`route_fault`] | why requests to a route or a Service fail |
@@ -33,6 +35,7 @@ pub mod consumers;
 mod context;
 pub mod exposure;
 pub mod fake;
+pub mod in_place;
 pub mod jobs;
 pub mod limits;
 pub mod needed_config;
@@ -47,6 +50,7 @@ pub mod restrictions;
 pub mod rollout_analysis;
 pub mod route_fault;
 pub mod service_ranges;
+pub mod service_selection;
 pub mod shared_networks;
 pub mod sidecar;
 pub mod sleep;

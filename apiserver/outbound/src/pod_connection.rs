@@ -11,7 +11,7 @@ use std::{
 
 use bytes::BytesMut;
 use futures_util::future::BoxFuture;
-use minipod_api_types::{IntOrString, ParsedContent, Service, ServicePort, ServiceType};
+use minipod_api_types::{ParsedContent, Service, ServicePort, ServiceType};
 use minipod_apiserver_cache::Filter;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::{
@@ -81,11 +81,7 @@ impl Outbound {
         let chosen = random.checked_rem(ready.len()).ok_or_else(|| ServicePodError::NoReadyPod(key.clone()))?;
         let resolved = target_ports::of_pod(stored.meta(), meant, ready[chosen], &*self.registry.cache)
             .map_err(|error| ApiError::Unavailable(error.to_string()))?;
-        let target = match (resolved, meant.target_port()) {
-            (Some(resolved), _) => resolved.port().to_string(),
-            (None, IntOrString::Int(number)) => number.to_string(),
-            (None, IntOrString::String(name)) => name.clone(),
-        };
+        let target = resolved.map_or_else(|| meant.target_port().to_string(), |resolved| resolved.port().to_string());
         Ok((Box::new(ready[chosen].clone()), target))
     }
 

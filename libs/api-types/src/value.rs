@@ -232,6 +232,15 @@ impl Default for IntOrString {
     }
 }
 
+impl fmt::Display for IntOrString {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            IntOrString::Int(number) => number.fmt(formatter),
+            IntOrString::String(text) => text.fmt(formatter),
+        }
+    }
+}
+
 impl JsonField for IntOrString {
     fn read(&mut self, json: Json, type_errors: &mut Vec<ValueTypeError>) {
         match (json.as_i64(), json) {

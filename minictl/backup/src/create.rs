@@ -130,16 +130,14 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
         meta: operations::named(namespace, name),
         spec: options.applied_to(PlanSpec { destination, claims, schedule, ..PlanSpec::default() }),
     };
-    let CreatedBackup { name: result, sentence, is_incomplete } = match find_plan(connection, &wanted).await? {
-        _ if options.schedule.is_some() => {
-            let sentence = retry_on_conflict(async || save_schedule(connection, options, &wanted).await).await?;
-            CreatedBackup { name: name.to_owned(), sentence, is_incomplete: false }
-        }
-        Some(plan) if !plan.spec.schedule.is_empty() => {
-            let hint = "for one backup now, choose another name; to change the plan, add --schedule";
-            return Err(CliError::usage(format!("the plan {name} exists, and has a schedule"), hint));
-        }
-        _ => run_once(connection, &wanted, &repository, options.timeout).await?,
+    let CreatedBackup { name: result, sentence, is_incomplete } = if options.schedule.is_some() {
+        let sentence = retry_on_conflict(async || save_schedule(connection, options, &wanted).await).await?;
+        CreatedBackup { name: name.to_owned(), sentence, is_incomplete: false }
+    } else if find_plan(connection, &wanted).await?.is_some_and(|plan| !plan.spec.schedule.is_empty()) {
+        let hint = "for one backup now, choose another name; to change the plan, add --schedule";
+        return Err(CliError::usage(format!("the plan {name} exists, and has a schedule"), hint));
+    } else {
+        run_once(connection, &wanted, &repository, options.timeout).await?
     };
     print_escaped(&format!("{}\n", if options.output.is_some() { result } else { sentence }))?;
     if !options.cluster {

@@ -97,8 +97,8 @@ pub async fn handle(
                 details: table.settings.access_log.map(|_| Box::new(LogDetails::of(&head))),
             };
             let result = context.route(&mut head, body).await;
-            let response = context.conclude(result);
-            grpc_call = context.open_grpc_call(&response);
+            let mut response = context.conclude(result);
+            grpc_call = context.open_grpc_call(&mut response);
             response
         }
         Err(local_reply) => {
@@ -186,7 +186,7 @@ impl<'a> RequestContext<'a> {
     }
 
     /// Hands the record over to the response's body, if that will end with a gRPC status.
-    fn open_grpc_call(&mut self, response: &Response<BodyContent>) -> Option<Box<OpenGrpcCall>> {
+    fn open_grpc_call(&mut self, response: &mut Response<BodyContent>) -> Option<Box<OpenGrpcCall>> {
         self.outcome.grpc_status = grpc::status_of(response.headers());
         if self.outcome.grpc_status.is_some() || !hops::is_grpc(response.headers()) {
             return None;
@@ -194,6 +194,10 @@ impl<'a> RequestContext<'a> {
 
         let mut call = OpenGrpcCall::new(&self.worker.shared, self.stats, &self.record());
         call.details = self.details.take();
+        if let BodyContent::Backend(download) = response.body_mut() {
+            call.sample = download.sample.take();
+        }
+
         self.is_recorded_later = true;
         Some(Box::new(call))
     }

@@ -167,7 +167,7 @@ pub struct Backend {
     /// Counts the requests for the round robin. All versions of the row share it.
     pub round_robin: Arc<AtomicUsize>,
     /// Some recent requests of each endpoint.
-    pub samples: Arc<BackendSamples>,
+    pub samples: BackendSamples,
     /// How to wake its workload. Set while that is scaled to zero.
     pub wake: Option<rows::Wake>,
     /// Set while requests wait for its next pod.
@@ -334,8 +334,7 @@ fn backend(row: Row, old: Option<&Backend>) -> Result<Backend, RowError> {
         Endpoint { address: *address, token }
     };
     let round_robin = old.map(|old| Arc::clone(&old.round_robin)).unwrap_or_default();
-    let samples = old.map(|old| Arc::clone(&old.samples)).unwrap_or_default();
-    samples.forget_former(&backend.endpoints);
+    let samples = BackendSamples::new(&backend.endpoints, old.map(|old| &old.samples));
     let endpoints = backend.endpoints.iter().map(endpoint).collect();
     Ok(Backend {
         id: hash_of(&backend.name),

@@ -12,7 +12,7 @@ run_in_machine() {
     export CGROUP=minipod-sample-$$
     DISK=$1 unshare --mount --uts --ipc --net --pid --mount-proc --fork --kill-child bash "$0" "${@:2}" || status=$?
 
-    for cgroup in /sys/fs/cgroup/{,*/}"$CGROUP"; do
+    for cgroup in /sys/fs/cgroup/{,*/}"$CGROUP"{,-gateway}; do
         if [ -d "$cgroup" ]; then find "$cgroup" -depth -type d -delete; fi
     done
     if [ $status != 0 ]; then tail -n 40 "$1"/*.log >&2; fi

@@ -6,9 +6,9 @@
 
 use std::{cell::LazyCell, collections::BTreeSet};
 
-use minipod_api_types::{IntOrString, Service, ServicePort, TypedObject};
+use minipod_api_types::{Service, ServicePort, TypedObject};
 use minipod_decisions::{
-    sleep::{selects, services_of},
+    service_selection::{selects, services_of},
     target_ports::{LEVEL, RecordedPort, RecordedPorts, TARGET_PORTS, declares_or_probes, known_target, port_key},
 };
 use minipod_proto::{
@@ -97,7 +97,7 @@ impl<'a> PortRecorder<'a> {
         }
 
         let before = before?;
-        let target = Some(target_of(port));
+        let target = Some(port.target_port().to_string());
         let is_wanted = self.wanted.as_ref().is_some_and(|wanted| known_target(port, wanted).is_some());
         if is_wanted || before.instead_of == target {
             return Some(RecordedPort { number: before.number, instead_of: target, changed_ms: None });
@@ -115,18 +115,11 @@ fn records_ports(deployment: &ObjectMeta) -> bool {
     is_guarded(deployment) && !deployment.labels.contains_key(PROJECT_LABEL)
 }
 
-fn target_of(port: &ServicePort) -> String {
-    match port.target_port() {
-        IntOrString::Int(number) => number.to_string(),
-        IntOrString::String(name) => name.clone(),
-    }
-}
-
 fn kept_event(set: &str, service: &str, port: &ServicePort, kept: i64) -> (&'static str, String) {
     let message = format!(
         "the Service {service} reaches the pods of replica set {set} at port {kept}, because they lack its \
          targetPort {}",
-        target_of(port)
+        port.target_port()
     );
     ("TargetPortKept", message)
 }

@@ -5,6 +5,7 @@ use minipod_api_types::{
     Ingress, NetworkPolicy, Protocol, Service, SharedObject, TrafficPolicy, TypedObject, service_traffic::other_proxy,
 };
 use minipod_apiserver_gateway_rules::{gateway_api::ApiObject, ingress::classes_in};
+use minipod_decisions::service_selection::{selects, selects_pod, services_of};
 use minipod_kube_schema::selection::{POD_INDEX, POD_NAME};
 use minipod_proto::{
     Kind, Resource,
@@ -13,7 +14,6 @@ use minipod_proto::{
 };
 use minipod_routing::gateway_api::{ApiKind, GROUP};
 
-use super::{has_labels, selects, services_of};
 use crate::{ClusterView, consumers, owner::StoredDocument, pods, policies::NamespacePolicies};
 
 /// Why a workload must stay awake. `present` holds its current pods, which a webhook or an operator may have mutated.
@@ -71,7 +71,7 @@ fn of_added_labels(workload: &StoredDocument, next: &Pod, present: &[&Pod], view
     let service = view.list_typed::<Service>(namespace).into_iter().find(|service| {
         service.spec.selector.keys().any(|key| added.contains(&key.as_str()))
             && !selects(service, workload)
-            && present.iter().any(|pod| has_labels(pod, service))
+            && present.iter().any(|pod| selects_pod(service, pod))
     });
     let selecting = service.map(|service| format!("the Service {}", service.name())).or_else(|| {
         let stored = view.list_typed::<NetworkPolicy>(namespace);

@@ -3,12 +3,13 @@
 
 use minipod_api_types::{TypedObject, service_traffic};
 use minipod_apiserver_gateway_rules::ingress;
+use minipod_decisions::service_selection::services_of;
 use minipod_proto::{
     Kind, sidecars::Sidecar, sleep::AFTER, sleep_ignore::OF_SLICE, templates::SLEEPING_KINDS as KINDS, v1::Object,
 };
 use minipod_routing::{NAMESPACE, gateway_api::GROUP};
 
-use super::{services_of, workloads_of};
+use super::workloads_of;
 use crate::{ClusterView, ControllerTask, owner::StoredDocument, policies::address_of_gateway};
 
 /// The reconcile tasks triggered by a change to an object of this kind.

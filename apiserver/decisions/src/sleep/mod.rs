@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `status.rs` | writes the conditions of a workload |
 //! | `requests.rs` | changes the status for a wake-up, a keep-awake request or a denied connection |
-//! | `services.rs` | finds the Services of a workload, and the workloads of a Service |
+//! | `services.rs` | finds the workloads of a Service that may sleep, and their target ports |
 //! | `wake.rs` | decides whether a waiting connection wakes a workload |
 //! | `ignored.rs` | decides which connections and requests do not count as activity |
 //! | `client_names.rs` | finds display names for a pod's clients |
@@ -29,7 +29,7 @@ use minipod_proto::{
     v1::{Object, ObjectMeta, Pod},
 };
 pub use requests::{kept_awake, with_conditions, with_denial, woken};
-pub use services::{ScaleToZeroWorkload, has_labels, selects, services_of, workloads_of};
+pub use services::{ScaleToZeroWorkload, workloads_of};
 pub use status::{SleepStatus, set_cannot_wake};
 pub use wake::{WakeDecision, decide as decide_wake, decide_for_gateway, denies_gateways};
 

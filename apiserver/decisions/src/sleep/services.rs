@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use minipod_api_types::{Protocol, Service, TypedObject};
-use minipod_kube_schema::selection;
 use minipod_proto::{
     Resource,
     guarded_rollouts::GuardVerdict,
@@ -13,7 +12,12 @@ use minipod_proto::{
 };
 
 use super::{KINDS, settings_of};
-use crate::{ClusterView, consumers, owner::StoredDocument, target_ports};
+use crate::{
+    ClusterView, consumers,
+    owner::StoredDocument,
+    service_selection::{selects, services_of},
+    target_ports,
+};
 
 /// A workload with the sleep mode (`depth`) `Stop`, which a connection can wake.
 pub struct ScaleToZeroWorkload {
@@ -66,13 +70,6 @@ pub fn workloads_of(service: &TypedObject<Service>, view: &dyn ClusterView) -> V
     sleep_enabled.filter(|workload| selects(service, workload)).collect()
 }
 
-/// The Services that select the pods of a workload.
-pub fn services_of(workload: &StoredDocument, view: &dyn ClusterView) -> Vec<TypedObject<Service>> {
-    let mut services = view.list_typed::<Service>(&workload.meta().namespace);
-    services.retain(|service| selects(service, workload));
-    services
-}
-
 /// The TCP ports of a workload's pods that its Services target.
 pub(super) fn target_ports(workload: &StoredDocument, view: &dyn ClusterView) -> Vec<u16> {
     let Some(pod) = consumers::first_pod_of(&workload.object, view) else { return Vec::new() };
@@ -86,16 +83,4 @@ pub(super) fn target_ports(workload: &StoredDocument, view: &dyn ClusterView) ->
         }
     }
     numbers.into_iter().collect()
-}
-
-/// Whether a pod has all labels of a Service's selector.
-pub fn has_labels(pod: &Pod, service: &Service) -> bool {
-    let has = |(key, value)| pod.meta().labels.get::<String>(key) == Some(value);
-    service.spec.selected_labels().is_some_and(|labels| labels.iter().all(has))
-}
-
-/// Whether a Service selects the pods that a workload would create.
-pub fn selects(service: &Service, workload: &StoredDocument) -> bool {
-    let fits = |labels| selection::selects(labels, workload.kind, workload.name(), workload.template());
-    service.spec.selected_labels().is_some_and(fits)
 }

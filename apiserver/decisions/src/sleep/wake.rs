@@ -11,10 +11,11 @@ use minipod_proto::{
     v1::{Pod, WakeRequest},
 };
 
-use super::{ScaleToZeroWorkload, ignored::is_ignored, services::has_labels};
+use super::{ScaleToZeroWorkload, ignored::is_ignored};
 use crate::{
     ClusterView, consumers, pods,
     policies::{Connection, ConnectionEnd, NamespacePolicies, address_of_gateway},
+    service_selection::selects_pod,
 };
 
 /// The effect of a [`WakeRequest`].
@@ -88,7 +89,7 @@ pub fn decide(request: &WakeRequest, node: &str, view: &dyn ClusterView) -> Wake
     let mut denied = Vec::new();
     for ScaleToZeroWorkload { workload, .. } in &asleep {
         let mut pods = consumers::pods_of(&workload.object, view);
-        pods.retain(|pod| has_labels(pod, &service));
+        pods.retain(|pod| selects_pod(&service, pod));
         let keys = if pods.iter().any(is_allowed) { &mut allowed } else { &mut denied };
         keys.extend(pods.first().map(|_| (workload.kind, workload.object.key())));
     }

@@ -221,7 +221,7 @@ impl AlertTracker {
             let resolves_known_alert = alert.ended_at.is_some() && was_delivered(alert);
             if !alert.further.is_empty() {
                 alert.cause = overflow_cause(alert.further.len());
-            } else if let Some(newest) = self.newest.get(&alert.id).filter(|_| !resolves_known_alert) {
+            } else if !resolves_known_alert && let Some(newest) = self.newest.get(&alert.id) {
                 alert.cause.clone_from(&newest.cause);
                 alert.remedy.clone_from(&newest.remedy);
                 alert.command.clone_from(&newest.command);

@@ -21,7 +21,7 @@ pub fn is_server_error(status: u8) -> bool {
     matches!(status, UNKNOWN | DEADLINE_EXCEEDED | UNIMPLEMENTED | INTERNAL | UNAVAILABLE | DATA_LOSS)
 }
 
-/// Whether these headers or trailers end a call with a server error.
+/// Whether these headers end a call with a server error.
 pub fn has_server_error(fields: &HeaderMap) -> bool {
     status_of(fields).is_some_and(is_server_error)
 }

@@ -6,6 +6,7 @@ use http::HeaderMap;
 
 use super::{
     log_buffer::LogDetails,
+    samples::OpenSample,
     stats::{RequestOutcome, RequestRecord, Stats},
 };
 use crate::{message::grpc, worker::Shared};
@@ -21,6 +22,8 @@ pub struct OpenGrpcCall {
     duration: Duration,
     /// Set if there is an access log file.
     pub details: Option<Box<LogDetails>>,
+    /// Set if the call is sampled.
+    pub sample: Option<Box<OpenSample>>,
 }
 
 impl OpenGrpcCall {
@@ -35,12 +38,18 @@ impl OpenGrpcCall {
             outcome: record.outcome,
             duration: record.duration,
             details: None,
+            sample: None,
         }
     }
 
     /// Reads the call's status.
     pub fn note_trailers(&mut self, trailers: &HeaderMap) {
         self.outcome.grpc_status = grpc::status_of(trailers);
+        if let Some(sample) = &self.sample
+            && self.outcome.grpc_status.is_some_and(grpc::is_server_error)
+        {
+            sample.fail_late();
+        }
     }
 }
 

@@ -3,11 +3,14 @@
 
 use std::{
     cmp::Reverse,
-    collections::{HashMap, HashSet, VecDeque},
+    collections::{HashMap, VecDeque},
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     net::{IpAddr, SocketAddr},
     ops::RangeInclusive,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -22,17 +25,18 @@ const MAX_SAMPLES: usize = 512;
 /// How many former endpoints of a backend keep their samples, for a rollout that has no old pod left.
 const MAX_FORMER_ENDPOINTS: usize = 8;
 
-/// The samples of one backend. All versions of its row share them.
-#[derive(Default)]
+/// The samples of one backend, by endpoint. All versions of its row share each endpoint's series.
 pub struct BackendSamples {
-    endpoints: Mutex<HashMap<IpAddr, Series>>,
+    endpoints: HashMap<IpAddr, Arc<Series>>,
 }
 
 /// The samples of one endpoint.
 struct Series {
     /// The oldest first. No two began at the same time.
-    samples: VecDeque<Sample>,
-    next_at: Instant,
+    samples: Mutex<VecDeque<Sample>>,
+    created: Instant,
+    /// When the next sample is due, counted from `created`. The requests before that take no lock.
+    next_at_ms: AtomicU64,
 }
 
 struct Sample {
@@ -44,8 +48,7 @@ struct Sample {
 
 /// A sampled request. It counts as abandoned if this is dropped before it has a result.
 pub struct OpenSample {
-    backend: Arc<BackendSamples>,
-    endpoint: IpAddr,
+    series: Arc<Series>,
     began: Instant,
 }
 
@@ -54,52 +57,82 @@ fn millis(duration: Duration) -> u32 {
 }
 
 impl BackendSamples {
+    /// Continues the series of `old`. Of the endpoints that have left, it keeps those that were used last.
+    pub fn new(current: &[SocketAddr], old: Option<&BackendSamples>) -> BackendSamples {
+        let mut former = old.map(|old| old.endpoints.clone()).unwrap_or_default();
+        let mut endpoints = HashMap::with_capacity(current.len());
+        for address in current.iter().map(SocketAddr::ip) {
+            endpoints.entry(address).or_insert_with(|| former.remove(&address).unwrap_or_else(Series::new));
+        }
+
+        let mut former: Vec<(IpAddr, Arc<Series>)> = former.into_iter().collect();
+        former.sort_by_cached_key(|(_, series)| Reverse(series.last_used()));
+        endpoints.extend(former.into_iter().take(MAX_FORMER_ENDPOINTS));
+        BackendSamples { endpoints }
+    }
+
     /// Samples a request, unless the endpoint's previous sample is too recent.
-    pub fn begin(self: &Arc<Self>, endpoint: IpAddr, client: IpAddr, now: Instant) -> Option<Box<OpenSample>> {
-        let mut endpoints = lock(&self.endpoints);
-        let series = endpoints.entry(endpoint).or_insert_with(|| Series { samples: VecDeque::new(), next_at: now });
-        if now < series.next_at {
+    pub fn begin(&self, endpoint: IpAddr, client: IpAddr, now: Instant) -> Option<Box<OpenSample>> {
+        let series = self.endpoints.get(&endpoint)?;
+        if !series.take_turn(now) {
             return None;
         }
 
-        series.next_at = now + Duration::from_millis(fastrand::u64(SPACING_MS));
-        if series.samples.len() == MAX_SAMPLES {
-            series.samples.pop_front();
-        }
         let client = BuildHasherDefault::<DefaultHasher>::default().hash_one(client) as u32;
-        series.samples.push_back(Sample { began: now, latency_ms: 0, client, result: SampleResult::Pending });
-
-        Some(Box::new(OpenSample { backend: Arc::clone(self), endpoint, began: now }))
-    }
-
-    /// Drops the samples of the endpoints that have left, except for those that were used last.
-    pub fn forget_former(&self, current: &[SocketAddr]) {
-        let current: HashSet<IpAddr> = current.iter().map(SocketAddr::ip).collect();
-        let mut endpoints = lock(&self.endpoints);
-        let mut former: Vec<IpAddr> = endpoints.keys().copied().filter(|address| !current.contains(address)).collect();
-        former.sort_by_key(|address| Reverse(endpoints[address].next_at));
-
-        for address in former.iter().skip(MAX_FORMER_ENDPOINTS) {
-            endpoints.remove(address);
-        }
+        series.insert(Sample { began: now, latency_ms: 0, client, result: SampleResult::Pending });
+        Some(Box::new(OpenSample { series: Arc::clone(series), began: now }))
     }
 
     /// The samples of each endpoint that are not older than `max_age`, thinned evenly to about `limit` in all.
     pub fn report(&self, max_age: Duration, limit: usize, now: Instant) -> Vec<EndpointSamples> {
-        let endpoints = lock(&self.endpoints);
-        let share = (limit / endpoints.len().max(1)).max(1);
+        let used = self.endpoints.values().filter(|series| series.last_used().is_some()).count();
+        let share = (limit / used.max(1)).max(1);
 
         let mut reports = Vec::new();
-        for (address, series) in endpoints.iter() {
-            let expired = series.samples.partition_point(|sample| now.duration_since(sample.began) > max_age);
-            let recent = series.samples.range(expired..);
-            if expired < series.samples.len() {
+        for (address, series) in &self.endpoints {
+            let all = lock(&series.samples);
+            let expired = all.partition_point(|sample| now.duration_since(sample.began) > max_age);
+            let recent = all.range(expired..);
+            if expired < all.len() {
                 let step = recent.len().div_ceil(share);
                 let samples = recent.rev().step_by(step).rev().map(|sample| sample.report(now)).collect();
                 reports.push(EndpointSamples { address: *address, samples });
             }
         }
         reports
+    }
+}
+
+impl Series {
+    fn new() -> Arc<Series> {
+        Arc::new(Series { samples: Mutex::default(), created: Instant::now(), next_at_ms: AtomicU64::new(0) })
+    }
+
+    /// Whether a sample is due. Only one of several threads gets it.
+    fn take_turn(&self, now: Instant) -> bool {
+        let now_ms = u64::try_from(now.duration_since(self.created).as_millis()).unwrap_or(u64::MAX);
+        let due_ms = self.next_at_ms.load(Ordering::Relaxed);
+        if now_ms < due_ms {
+            return false;
+        }
+
+        let next_ms = now_ms.saturating_add(fastrand::u64(SPACING_MS));
+        self.next_at_ms.compare_exchange(due_ms, next_ms, Ordering::Relaxed, Ordering::Relaxed).is_ok()
+    }
+
+    fn insert(&self, sample: Sample) {
+        let mut samples = lock(&self.samples);
+        if samples.len() == MAX_SAMPLES {
+            samples.pop_front();
+        }
+
+        // A thread with a later turn may have got the lock first.
+        let index = samples.partition_point(|other| other.began < sample.began);
+        samples.insert(index, sample);
+    }
+
+    fn last_used(&self) -> Option<Instant> {
+        lock(&self.samples).back().map(|sample| sample.began)
     }
 }
 
@@ -128,10 +161,9 @@ impl OpenSample {
     }
 
     fn update(&self, change: impl FnOnce(&mut Sample)) {
-        if let Some(series) = lock(&self.backend.endpoints).get_mut(&self.endpoint)
-            && let Ok(index) = series.samples.binary_search_by_key(&self.began, |sample| sample.began)
-        {
-            change(&mut series.samples[index]);
+        let mut samples = lock(&self.series.samples);
+        if let Ok(index) = samples.binary_search_by_key(&self.began, |sample| sample.began) {
+            change(&mut samples[index]);
         }
     }
 }
@@ -153,7 +185,7 @@ mod tests {
     #[test]
     fn a_busy_endpoint_has_a_bounded_and_unbiased_sample() {
         fastrand::seed(1);
-        let backend = Arc::new(BackendSamples::default());
+        let backend = BackendSamples::new(&[(address(1), 80).into()], None);
         let mut now = Instant::now();
         for number in 0..10_000 {
             now += Duration::from_millis(70);
@@ -174,14 +206,15 @@ mod tests {
 
     #[test]
     fn only_the_latest_former_endpoints_keep_their_samples() {
-        let backend = Arc::new(BackendSamples::default());
+        let endpoints: Vec<SocketAddr> = (0..21).map(|number| (address(number), 80).into()).collect();
+        let backend = BackendSamples::new(&endpoints, None);
         let mut now = Instant::now();
         for number in 0..20 {
             now += Duration::from_secs(1);
             backend.begin(address(number), address(99), now);
         }
 
-        backend.forget_former(&[(address(0), 80).into()]);
+        let backend = BackendSamples::new(&endpoints[..1], Some(&backend));
         let mut kept: Vec<IpAddr> = backend.report(Duration::MAX, 100, now).iter().map(|kept| kept.address).collect();
         kept.sort_unstable();
         assert_eq!(kept, [0, 12, 13, 14, 15, 16, 17, 18, 19].map(address));

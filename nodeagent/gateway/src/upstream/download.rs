@@ -18,7 +18,7 @@ use super::{
     pool::{PoolKey, Pools},
     upload::Upload,
 };
-use crate::{message::grpc, report::samples::OpenSample, socket::Tunnel, timer::DeadlineTimer};
+use crate::{report::samples::OpenSample, socket::Tunnel, timer::DeadlineTimer};
 
 /// The body of a response. It returns its connection to the pool when it is complete.
 pub struct Download {
@@ -33,7 +33,7 @@ pub struct Download {
     waiting_since: Option<Instant>,
     timer: DeadlineTimer,
     has_ended: bool,
-    /// Set if the request is sampled. Its trailers may still show a failure.
+    /// Set if the request is sampled. A gRPC call takes it over, because its trailers may still show a failure.
     pub sample: Option<Box<OpenSample>>,
 }
 
@@ -101,12 +101,6 @@ impl Download {
         if let Poll::Ready(frame) = frame {
             self.waiting_since = None;
             self.has_ended = frame.as_ref().is_none_or(|frame| frame.as_ref().is_ok_and(Frame::is_trailers));
-            if let Some(sample) = &self.sample
-                && let Some(Ok(frame)) = &frame
-                && frame.trailers_ref().is_some_and(grpc::has_server_error)
-            {
-                sample.fail_late();
-            }
             return Poll::Ready(frame.map(|frame| frame.map_err(BodyError::from)));
         }
 

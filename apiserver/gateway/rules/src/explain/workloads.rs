@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use minipod_api_types::{ClusterView, Service, SharedObject, TypedObject};
-use minipod_decisions::{owner::StoredDocument, sleep};
+use minipod_decisions::{owner::StoredDocument, service_selection::selects, sleep};
 use minipod_proto::{
     Kind,
     selector::LabelSelector,
@@ -21,7 +21,7 @@ impl WorkloadLists {
         let workloads = self.0.entry(namespace.clone()).or_insert_with(|| NamespaceWorkloads::read(view, namespace));
 
         let mut selected = workloads.candidates(service);
-        selected.retain(|workload| sleep::selects(service, workload));
+        selected.retain(|workload| selects(service, workload));
         selected
     }
 }

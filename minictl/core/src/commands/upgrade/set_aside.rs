@@ -94,7 +94,7 @@ fn print_manifests(entries: &[SetAsideEntry], are_named: bool) -> Result<(), Cli
 
 /// Applying all entries must not overwrite a newer object, so an entry with a namesake is printed only by name.
 fn manifest_of(entry: &SetAsideEntry, is_named: bool) -> Option<&Object> {
-    entry.object.as_ref().filter(|_| is_named || !entry.has_namesake)
+    if is_named || !entry.has_namesake { entry.object.as_ref() } else { None }
 }
 
 async fn discard(connection: &Connection, entries: &[SetAsideEntry]) -> Result<(), CliError> {
