@@ -13,6 +13,8 @@ pub const ANNOTATION: &str = "minipod.dev/planned-gap";
 pub const LEVEL: i32 = 2;
 /// How long one connection or request may wait.
 pub const MAX_WAIT: Duration = Duration::from_secs(30);
+/// The reason of the true `Ready` condition of a deleted pod that ignores its stop signal. It interrupts a gap.
+pub const STILL_SERVING: &str = "StillServing";
 
 /// The record on all EndpointSlices of a Service during a planned gap.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,4 +1,4 @@
-//! Updates and restarts a service with a volume, a slow start and no healthcheck, while clients keep connecting.
+//! Updates and restarts services with a volume, a slow start and no healthcheck, while clients keep connecting.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use minipod_proto::planned_gaps::STILL_SERVING;
 use minipod_tests::cluster::Cluster;
 use minipod_tests::{wait, web};
 
@@ -16,17 +17,18 @@ const HOST: &str = "app.localhost";
 const PUBLISHED_PORT: u16 = 8_080;
 const INTERVAL: Duration = Duration::from_millis(20);
 
-/// From version 2, `app` first calls its own name, and would never listen if that had to wait. `client` begins to call
-/// it once `/tmp/go` exists.
+/// Version 1 of `app` ignores SIGTERM. Version 2 first calls its own name, and would never listen if that had to wait.
+/// `client` begins to call it once `/tmp/go` exists.
 fn project(version: u32) -> String {
     format!(
         r#"name: gaps
 services:
   app:
     image: minipod.local/busybox
-    command: [sh, -c, 'trap exit TERM;
+    command: [sh, -c, '[ {version} = 1 ] || trap exit TERM;
       [ {version} = 1 ] || timeout 20 wget -qO- http://app:81/ 2>&1 | grep -q refused || exit 1;
       sleep 3; echo {version} >/data/index.html; httpd -f -p 80 -h /data & wait']
+    stop_grace_period: 1h
     volumes: [data:/data]
     ports: ["{PUBLISHED_PORT}:80"]
     x-minipod: {{host: {HOST}, port: 80}}
@@ -122,7 +124,17 @@ async fn an_update_and_a_restart_of_a_service_with_a_volume_refuse_no_connection
     assert_all_served("1");
 
     shell.save("compose.yaml", &project(2));
-    compose("up");
+    std::thread::scope(|scope| {
+        scope.spawn(|| compose("up"));
+
+        let pods = "pods -n gaps -l compose.minipod.dev/service=app";
+        wait::blocking("the old pod to serve after its stop signal", || {
+            let status = shell.output_of(&format!("minictl get {pods} -o yaml"));
+            if status.contains(STILL_SERVING) { Ok(()) } else { Err(status) }
+        });
+        assert_all_served("1");
+        shell.output_of(&format!("minictl delete {pods} --grace-period=4 --wait=false"));
+    });
     assert_all_served("2");
 
     compose("restart app");
@@ -132,5 +144,69 @@ async fn an_update_and_a_restart_of_a_service_with_a_volume_refuse_no_connection
         drop(outcomes);
         thread.join().expect("no panic");
     }
+    cluster.local.stop().expect("taken down");
+}
+
+/// Three services in one pod. `proxy` passes each connection to `app`, and `db` has the volume.
+fn shared_project(app_start: &str) -> String {
+    format!(
+        r#"name: shared
+services:
+  proxy:
+    image: minipod.local/busybox
+    command: [sh, -c, 'nc -ll -p 80 -e nc 127.0.0.1 81']
+    ports: ["{PUBLISHED_PORT}:80"]
+    stop_grace_period: 1s
+    deploy: {{update_config: {{monitor: 1s}}}}
+  app:
+    image: minipod.local/busybox
+    network_mode: service:proxy
+    command: [sh, -c, 'trap exit TERM; {app_start} >/tmp/index.html; httpd -f -p 81 -h /tmp & wait']
+    stop_grace_period: 1s
+  db:
+    image: minipod.local/busybox
+    network_mode: service:proxy
+    command: [sleep, '1000']
+    stop_grace_period: 1s
+    volumes: [data:/data]
+volumes: {{data: {{}}}}
+"#
+    )
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_to_one_service_of_a_shared_network_leaves_the_others_running() {
+    let cluster = Cluster::start(&[("a", "1Gi")]).await;
+    let shell = Shell::new(&cluster);
+    let up = |app_start: &str| {
+        shell.save("compose.yaml", &shared_project(app_start));
+        shell.output_of("MINIPOD_ENGINE=none minictl compose up 2>&1 && echo is up || true")
+    };
+    let pod_and_restarts = || {
+        let restarts = "{range .items[0].status.containerStatuses[?(@.name!=\"app\")]} {.restartCount}{end}";
+        shell.output_of(&format!("minictl get pods -n shared -o 'jsonpath={{.items[*].metadata.uid}}{restarts}'"))
+    };
+    assert!(up("echo 1").contains("is up"));
+    let before = pod_and_restarts();
+    assert!(before.trim_end().ends_with(" 0 0"), "{before}");
+
+    let address = (web::node_ip(&cluster, 0), PUBLISHED_PORT).into();
+    let visitor = Visitor::start(address);
+    let output = up("sleep 1; echo 2");
+    assert!(output.contains("is up"), "{output}");
+    assert_served("the published port", "2", || visitor.outcomes());
+    let why = shell.output_of("minictl why deployment/proxy -n shared");
+    assert!(why.contains("revision 2 replaces only container app"), "{why}");
+
+    let Visitor { outcomes, thread } = visitor;
+    drop(outcomes);
+    thread.join().expect("no panic");
+
+    // The failed service has no volume, so it returns although its pod has one.
+    let output = up("echo broken >&2; exit 3; echo 3");
+    assert!(output.contains("broken") && !output.contains("is up"), "{output}");
+    let answer = wait::blocking("the old version", || fetch(address).map_err(|error| error.to_string()));
+    assert_eq!(answer, "2");
+    assert_eq!(pod_and_restarts(), before);
     cluster.local.stop().expect("taken down");
 }

@@ -9,7 +9,7 @@ mod long;
 mod registry;
 mod target_ports;
 mod undo_and_restore;
-mod visitor;
+pub mod visitor;
 
 use std::net::SocketAddr;
 use std::process::Command;

@@ -1,6 +1,7 @@
 //! Tests volume moves, in which a PersistentVolumeClaim's data follows its pods to another node. Some cases involve a
 //! standby copy, an asynchronous replica that a *promotion* makes the primary.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -17,11 +18,31 @@ use super::claims::{
 };
 use super::repository::Destination;
 use super::user::{User, assert_has, both};
+use crate::rollouts::visitor::Visitor;
 
 const BUDGET: &str = "apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {name: web}
 spec: {minAvailable: 1, selector: {matchLabels: {app: web}}}";
+
+const SERVICE: &str = "apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec: {type: NodePort, selector: {app: web}, ports: [{port: 80}]}";
+const PAGE: &str = "from-the-volume";
+
+/// Lets the Deployment serve its volume, with a slow start and no probe. Returns its node port at `node-a`.
+async fn serve_volume(cluster: &Cluster, web: &VolumePod) -> SocketAddr {
+    let admin = User::admin(cluster);
+    web.shell(cluster, &format!("echo {PAGE} >/data/index.html")).await;
+    let app = r#"{name: app, command: [sh, -c, "trap exit TERM; sleep 0.5; httpd -f -p 80 -h /data & wait"]}"#;
+    admin.ok(&format!("patch deployment web -p '{{spec: {{template: {{spec: {{containers: [{app}]}}}}}}}}'"));
+    admin.ok("rollout status deployment/web");
+
+    admin.apply(SERVICE);
+    let node_port = admin.ok("get service web -o 'jsonpath={.spec.ports[0].nodePort}'");
+    SocketAddr::from((cluster.local.names().node_ip(0), node_port.trim().parse::<u16>().expect("a node port")))
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pvcs_move_with_their_pods() {
@@ -29,6 +50,7 @@ async fn pvcs_move_with_their_pods() {
     let admin = User::admin(&cluster);
     admin.ok("cordon node-b");
     let web = VolumePod::deployment(&cluster, &admin, "web").await;
+    let address = serve_volume(&cluster, &web).await;
     admin.apply(&claim_manifest("bare", "local-path"));
     let bare = VolumePod::pod(&cluster, &admin, "bare").await;
     admin.ok("uncordon node-b");
@@ -36,11 +58,13 @@ async fn pvcs_move_with_their_pods() {
     bare.write(&cluster, "of the bare pod").await;
 
     admin.refused("drain node-a", "pods without a controller, which would be deleted: default/bare");
+    let visitor = Visitor::start(address, PAGE);
     admin.ok("drain node-a --force");
     for (volume_pod, note) in [(&web, "of the Deployment"), (&bare, "of the bare pod")] {
         assert_eq!(volume_pod.running(&cluster).await.node_name(), Some("node-b"));
         assert_eq!(volume_pod.read(&cluster).await, note);
     }
+    visitor.assert_only_got(PAGE, "web, during a drain");
     admin.ok("uncordon node-a");
     assert_has(&admin.ok("volume list"), &["web", "bare", "node-b"]);
 
@@ -48,7 +72,12 @@ async fn pvcs_move_with_their_pods() {
     a_node_without_the_image_gets_no_claim(&cluster, &bare).await;
     a_template_stands_for_the_pods_that_admission_allows(&cluster, &web).await;
     clients_cannot_write_the_record(&cluster).await;
+
+    let visitor = Visitor::start(address, PAGE);
     a_move_waits_for_a_budget_and_outlives_minictl(&cluster, &web).await;
+    visitor.assert_only_got(PAGE, "web, during a move");
+    admin.ok("delete service web");
+
     an_eviction_from_a_cordoned_node_moves_the_claim(&cluster, &web).await;
     a_cancelled_move_stops_no_pod(&cluster, &web).await;
     a_drain_can_leave_the_claims(&cluster, &web).await;

@@ -62,7 +62,7 @@ impl AwaitedListener {
 }
 
 /// The pod's ports to which the Service leads, as far as they are known.
-fn target_ports(pod: &Pod, service: &ServiceRoute) -> Vec<u16> {
+pub(super) fn target_ports(pod: &Pod, service: &ServiceRoute) -> Vec<u16> {
     let declared: Vec<u16> = pod.spec().containers.iter().flat_map(declared_ports).collect();
     let gap = match &service.planned_gap {
         Some(gap) if !service.forwards_all_ports => gap,

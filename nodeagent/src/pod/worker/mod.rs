@@ -18,7 +18,9 @@ mod draining;
 #[cfg(test)]
 mod exit_tests;
 mod gaps;
+mod in_place;
 mod lease;
+mod lingering;
 #[cfg(test)]
 mod memory_tests;
 mod outcomes;
@@ -117,6 +119,10 @@ struct Worker {
     probes: RunningProbes,
     sleep: SleepTracker,
     gap: GapReadiness,
+    /// Set from the stop signal of a deleted pod whose successor clients wait for.
+    lingering: Option<Box<lingering::Lingering>>,
+    /// Set once the pod has had an in-place update.
+    in_place: Option<Box<in_place::InPlaceState>>,
     /// Old versions of injected sidecars that keep running until Services stop routing to their ports.
     drains: Vec<sidecars::Drain>,
     /// Set while a deletion or a requested restart waits for Services to stop routing to the pod.
@@ -183,6 +189,8 @@ impl Worker {
             probes: RunningProbes::default(),
             sleep: SleepTracker::default(),
             gap: GapReadiness::default(),
+            lingering: None,
+            in_place: None,
             drains: Vec::new(),
             drain: None,
             requests,
@@ -256,7 +264,7 @@ impl Worker {
             // If the container waits for its next start, its status shows the run that has just exited as its last
             // state.
             Some(run.attempt)
-        } else if observed.previous.as_ref().is_some_and(|ended| ended.reason == REPLACED) {
+        } else if observed.injected.is_some() && observed.previous.as_ref().is_some_and(|it| it.reason == REPLACED) {
             // Another version of this injected sidecar has run in between.
             None
         } else {
@@ -329,6 +337,7 @@ impl Worker {
                 stored.and_then(|time| u64::try_from(time.unix_ms()).ok()).filter(|ms| *ms > 0).unwrap_or_else(wall_ms);
         }
 
+        self.assume_unrecorded_versions();
         self.apply_desired();
         self.update_sleep_settings(self.reports.arrived_at.is_some());
     }
@@ -355,11 +364,14 @@ impl Worker {
         let sidecars_at_ms = self.sync_sidecars(now_ms);
         self.update_resize_state();
         self.stop_outdated_runs();
+        self.stop_replaced_containers();
         self.cancel_needless_backoffs();
         let writers_at_ms = self.check_other_writers(now_ms);
 
         let mut plan = self.plan(now_ms);
+        self.gate_readiness_on_successors(&mut plan, now_ms);
         self.gate_readiness_in_gap(&mut plan, now_ms);
+        self.serve_while_lingering(&mut plan, now_ms);
         self.sync_sleep(&mut plan, now_ms);
 
         // This comes first, because a client may request an exec as soon as the report is sent.

@@ -1,7 +1,7 @@
 //! Decides whether a Service is in a [planned gap](minipod_proto::planned_gaps).
 //!
-//! A gap begins only in the pass that removes the last ready endpoint from the stored slices. So one that has ended
-//! cannot begin again until the Service has had a ready pod.
+//! A gap begins only in a pass that removes an endpoint from service: the last ready one, or a deleted pod that has
+//! served in its place. So a pod that never gets ready cannot renew a gap.
 
 #[cfg(test)]
 mod tests;
@@ -10,19 +10,20 @@ use std::{collections::BTreeSet, net::Ipv4Addr};
 
 use minipod_api_types::{DaemonSet, Endpoint, EndpointSlice, Protocol};
 use minipod_apiserver_network_rules::short_names::has_short_names;
+use minipod_decisions::service_selection::selects;
 use minipod_proto::{
-    Kind, Resource,
+    Kind,
     annotation_record::AnnotationRecord,
     container_exits::has_container_completed,
     container_reasons::{TerminationReason, WaitingReason},
     network_names::PROJECT_LABEL,
-    planned_gaps::{LEVEL, PlannedGap},
+    planned_gaps::{LEVEL, PlannedGap, STILL_SERVING},
     selector::LabelSelector,
     v1::{ContainerStatus, Pod},
 };
 
 use super::{StoredService, slices};
-use crate::{ClusterView, ControllerPlan, PlanContext, SharedObject, owner::StoredDocument, pods, sleep::selects};
+use crate::{ClusterView, ControllerPlan, PlanContext, SharedObject, owner::StoredDocument, pods};
 
 /// A gap ends after this time: the old pod's default grace period, and the longest wait of a connection.
 const MAX_LENGTH_MS: i64 = 60_000;
@@ -46,14 +47,12 @@ pub(super) fn next(
         return None;
     }
 
-    let stored = slices::stored(service, context);
+    if pods::pods(selected).any(|(_, pod)| is_still_serving(pod)) {
+        return None;
+    }
+
     let now_ms = context.now.unix_ms();
-    let since_ms = if loses_endpoint_on_purpose(&stored, view) {
-        now_ms
-    } else {
-        // An unreadable record ends the gap.
-        stored.iter().find_map(|slice| PlannedGap::read(slice.meta()).ok()?)?.since_ms
-    };
+    let since_ms = start_ms(&slices::stored(service, context), now_ms, view)?;
 
     // A start in the future comes from a clock that was ahead.
     let is_in_time = (0..MAX_LENGTH_MS).contains(&now_ms.saturating_sub(since_ms));
@@ -71,22 +70,44 @@ fn can_hold_connections(service: &StoredService) -> bool {
     has_tcp_port && !spec.is_headless() && !spec.publish_not_ready_addresses
 }
 
-/// Whether the stored slices still list a pod as ready that has been deleted, or that restarts at a user's request.
-fn loses_endpoint_on_purpose(stored: &[StoredDocument], view: &dyn ClusterView) -> bool {
-    stored
-        .iter()
-        .filter_map(|slice| slice.object.content::<EndpointSlice>())
-        .flat_map(|slice| &slice.endpoints)
-        .any(|endpoint| endpoint.is_ready() && is_stopped_on_purpose(endpoint, view))
+/// Whether a deleted pod ignores its stop signal, and so can take the connections until shortly before it is killed.
+fn is_still_serving(pod: &Pod) -> bool {
+    pods::is_ready(pod) && pod.condition("Ready").is_some_and(|ready| ready.reason == STILL_SERVING)
 }
 
-fn is_stopped_on_purpose(endpoint: &Endpoint, view: &dyn ClusterView) -> bool {
-    let Some(target) = &endpoint.target_ref else { return false };
-    let stored = view.get(Kind::Pod, &format!("{}/{}", target.namespace, target.name));
+/// When the gap has begun. `None` if none is stored, and none begins in this pass.
+fn start_ms(stored: &[StoredDocument], now_ms: i64, view: &dyn ClusterView) -> Option<i64> {
+    let endpoints =
+        || stored.iter().filter_map(|slice| slice.object.content::<EndpointSlice>()).flat_map(|slice| &slice.endpoints);
+    if endpoints().any(|endpoint| endpoint.is_ready() && is_stopped_on_purpose(endpoint, view)) {
+        return Some(now_ms);
+    }
 
+    // An unreadable record ends the gap.
+    if let Some(gap) = stored.iter().find_map(|slice| PlannedGap::read(slice.meta()).ok()?) {
+        return Some(gap.since_ms);
+    }
+
+    endpoints().any(|endpoint| is_deleted_and_stops_serving(endpoint, view)).then_some(now_ms)
+}
+
+fn is_deleted_and_stops_serving(endpoint: &Endpoint, view: &dyn ClusterView) -> bool {
+    let is_fallback = endpoint.is_terminating() && endpoint.conditions().serving();
+    is_fallback && !pod_of(endpoint, view).is_some_and(|object| object.as_pod().is_some_and(pods::is_ready))
+}
+
+/// `None` if the pod is gone.
+fn pod_of(endpoint: &Endpoint, view: &dyn ClusterView) -> Option<SharedObject> {
+    let target = endpoint.target_ref.as_ref()?;
+    view.get(Kind::Pod, &format!("{}/{}", target.namespace, target.name)).filter(|pod| pod.meta().uid == target.uid)
+}
+
+/// Whether an endpoint's pod has been deleted, or restarts at a user's request.
+fn is_stopped_on_purpose(endpoint: &Endpoint, view: &dyn ClusterView) -> bool {
+    let stored = pod_of(endpoint, view);
     match stored.as_ref().and_then(|object| object.as_pod()) {
-        Some(pod) if pod.uid() == target.uid => pod.is_terminating() || containers(pod).any(|status| status.restarting),
-        _ => true,
+        Some(pod) => pod.is_terminating() || containers(pod).any(|status| status.restarting),
+        None => endpoint.target_ref.is_some(),
     }
 }
 
@@ -131,9 +152,11 @@ fn containers(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     status.init_container_statuses.iter().chain(&status.container_statuses)
 }
 
-/// Whether a user has restarted a container of the pod, which has not exited since.
+/// Whether a user has restarted a container of the pod, or a rollout has replaced one, which has not exited since.
 fn was_restarted(pod: &Pod) -> bool {
-    containers(pod).any(|status| status.restarting || latest_exit(status) == Some(TerminationReason::Restarted))
+    use TerminationReason::{Replaced, Restarted};
+
+    containers(pod).any(|status| status.restarting || matches!(latest_exit(status), Some(Restarted | Replaced)))
 }
 
 fn latest_exit(status: &ContainerStatus) -> Option<TerminationReason> {

@@ -4,7 +4,7 @@ use minipod_apiserver_network_rules::services;
 use minipod_proto::{
     Kind,
     annotation_record::AnnotationRecord,
-    planned_gaps::{ANNOTATION, PlannedGap},
+    planned_gaps::{ANNOTATION, PlannedGap, STILL_SERVING},
     selector::LabelSelector,
     v1::{Object, service_route::Gap},
 };
@@ -147,6 +147,29 @@ fn a_gap_ends_after_a_minute_and_when_the_clock_is_set_back() {
     assert_eq!(gap_of(cluster.pass(1)), None);
 
     assert_eq!(gap_of(starting().set_clock_back(3_600).pass(1)), None);
+}
+
+#[test]
+fn a_pod_that_ignores_its_stop_signal_interrupts_the_gap_until_it_withdraws_or_is_gone() {
+    let withdraw: fn(&mut Cluster) = |cluster| {
+        let name = cluster.names("Pod");
+        cluster.set_phase(&name, "Running");
+    };
+    for end in [withdraw, finish_deletion] {
+        let mut cluster = recreated(SERVICE);
+        assert!(gap_of(cluster.patch("Deployment a", NEW_IMAGE)).is_some());
+
+        let pod = first_pod(&cluster);
+        let ready = format!("{{type: Ready, status: 'True', reason: {STILL_SERVING}}}");
+        cluster.patch(&pod, &format!("status: {{conditions: [{ready}]}}"));
+        assert_eq!(gap_of(cluster.pass(1)), None);
+        assert_eq!(cluster.pass(600).column("EndpointSlice", "/endpoints/0/conditions/serving"), "true");
+
+        end(&mut cluster);
+        assert!(gap_of(&cluster).is_some());
+        assert!(gap_of(cluster.pass(59)).is_some());
+        assert_eq!(gap_of(cluster.pass(1)), None);
+    }
 }
 
 #[test]
