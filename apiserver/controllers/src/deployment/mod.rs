@@ -6,11 +6,13 @@
 //! also include its *sources*: the ConfigMaps and Secrets that its pods reference, and its images. The `desired`
 //! module chooses among such revisions. `handover` stops the old pod first if it shares a volume with the new one.
 //! `port_record` keeps the old pods reachable when a Service's target port changes together with the template.
+//! `in_place` decides whether the pods stay, and only their changed containers are replaced.
 
 mod desired;
 mod guarded;
 mod handover;
 mod history;
+mod in_place;
 mod port_record;
 mod preflight;
 mod records;
@@ -31,6 +33,7 @@ pub(crate) use guarded::{
     FINAL_STATUS, MAX_WEIGHT, WatchedSets, prefer_nodes, prefer_pulled_nodes, release_final_status,
 };
 use handover::Handover;
+use in_place::UpdateMethod;
 use minipod_api_types::{
     Deployment, DeploymentStrategyType, KindContent, ReplicaSet, ReplicaSetSpec,
     image_pins::ImagePins,
@@ -44,6 +47,7 @@ use minipod_proto::{
     Kind,
     annotation_record::AnnotationRecord,
     guarded_rollouts::{self, RolloutPhase},
+    in_place::POD_POOL,
     silences,
     v1::ObjectMeta,
 };
@@ -90,6 +94,7 @@ const NOT_PASSED_ON: &[&str] = &[
     revision_record::SERVED,
     COPIES,
     TARGET_PORTS,
+    POD_POOL,
 ];
 
 /// The ReplicaSet for the Deployment's current template.
@@ -128,6 +133,7 @@ struct RolloutState<'a> {
     desired: Option<DesiredRevision>,
     sources: WantedSources,
     handover: Handover,
+    method: UpdateMethod,
     /// The number of the last good revision of a guarded Deployment.
     stable_number: Option<i64>,
     view: &'a dyn ClusterView,
@@ -187,9 +193,16 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
         Some(release)
     });
     let stable_number = sets.iter().find(|set| set.name() == verdict.stable).map(|set| number(set, REVISION));
-    let handover = Handover::of(deployment, &sets, new, release.as_ref(), context, plan);
-    let limits = Limits::of(spec);
-    let rollout = RolloutState { deployment, limits, release, desired, sources, handover, stable_number, view };
+    let target = release.as_ref().and_then(|release| release.complete_target(&sets, new, spec.paused));
+    let method = UpdateMethod::of(deployment, &sets, target, view);
+    // In place, the node stops the old container first, and no pod is added.
+    let handover = if method.is_in_place() {
+        Handover::default()
+    } else {
+        Handover::of(deployment, &sets, new, release.as_ref(), context, plan)
+    };
+    let limits = release.as_ref().map_or_else(|| Limits::of(spec), |release| release.limits(deployment));
+    let rollout = RolloutState { deployment, limits, release, desired, sources, handover, method, stable_number, view };
     let release = rollout.release.as_ref();
 
     let alteration = describe_alteration(&found, &sets);
@@ -272,12 +285,13 @@ fn next_step<'a>(
     context: &PlanContext,
 ) -> RolloutStep<'a> {
     let spec = rollout.deployment.spec();
-    let limits = &rollout.limits;
+    let in_place_limits = rollout.method.limits(&rollout.limits);
+    let limits = in_place_limits.as_ref().unwrap_or(&rollout.limits);
     let release = rollout.release.as_ref();
     let new = found.index();
 
     let mut sizes: Vec<Size> = (0..sets.len()).map(|index| size(&sets[index], rollout.counts(sets, index))).collect();
-    let recreates = spec.strategy.r#type == DeploymentStrategyType::Recreate;
+    let recreates = spec.strategy.r#type == DeploymentStrategyType::Recreate && !rollout.method.is_in_place();
     let stops_first = recreates || rollout.handover.stops_first;
     let rollback_target = release.and_then(|release| release.rollback_target(sets, spec.paused));
     let awaits_images =
@@ -531,6 +545,11 @@ fn update(
 
     note_settings(&mut meta.annotations, deployment);
     ports.note(set, &mut meta, plan);
+    if release.as_ref().is_some_and(|release| release.must_stop_pods_of(set)) {
+        meta.annotations.remove(POD_POOL);
+    } else {
+        rollout.method.note_pool(limits.replicas, &mut meta.annotations);
+    }
     guarded::note_ready_limit(release.as_ref(), set.name(), limits, &mut meta.annotations);
     match release {
         Some(release) => guarded::note_pulled_nodes(release, set.name(), &mut meta.annotations),

@@ -11,9 +11,10 @@
 //! | `evaluation.rs` | evaluates all pods of a ReplicaSet together |
 //! | `acknowledgement.rs` | asks the nodes before an observation period ends |
 //! | `requests.rs`, `request_rule.rs` | compares the new and the old pods' requests at the gateways |
+//! | `outages.rs` | finds an outage of another Service, which may explain failing requests |
 //! | `queries.rs` | repeats requests to nodes |
 //! | `phases.rs` | decides the next phase |
-//! | `undo.rs` | decides whether a rollout skips observation |
+//! | `undo.rs` | lets an undo skip observation, and start all pods at once |
 //! | `unstarted.rs` | proves that a failed revision has not touched the volumes |
 //! | `retries.rs` | decides when a failed rollout is tried again |
 //! | `report.rs` | conditions and events |
@@ -22,6 +23,7 @@
 mod acknowledgement;
 mod evaluation;
 mod observe;
+mod outages;
 mod phases;
 mod pod_stage;
 mod pull_first;
@@ -115,6 +117,22 @@ impl GuardedRollout {
         for (set, size) in sets.iter().zip(sizes) {
             size.replicas = if self.is_stable(set) || self.lacks_finalizers { set.spec().replicas } else { 0 };
         }
+    }
+
+    /// Whether [`GuardedRollout::hold_for_final_statuses`] needs this ReplicaSet's pods to be deleted.
+    pub fn must_stop_pods_of(&self, set: &StoredReplicaSet) -> bool {
+        self.next.progress.awaits_final_statuses && !self.is_stable(set)
+    }
+
+    /// The ReplicaSet that the pods move to, once its images are known. `new` is the index of the new one.
+    pub fn complete_target<'s>(
+        &self,
+        sets: &'s [StoredReplicaSet],
+        new: Option<usize>,
+        is_paused: bool,
+    ) -> Option<&'s StoredReplicaSet> {
+        let forward = if self.awaits_images { None } else { new };
+        self.rollback_target(sets, is_paused).or(forward).map(|index| &sets[index])
     }
 
     /// Replaces the verdict of a rollout that has passed by that of an earlier one, which remains rolled back. The

@@ -23,7 +23,7 @@ const SUSPICION_MS: u64 = 60_000;
 const OVERTIME_MS: u64 = 300_000;
 /// Fewer samples with a symptom do not justify [`OVERTIME_MS`].
 const SAMPLES_FOR_OVERTIME: usize = 3;
-/// A symptom may be over if the new pods have had no request for this long.
+/// A symptom may be over if no request to the new pods could have shown it for this long.
 const MAX_SILENCE_MS: u64 = 15_000;
 /// A symptom must show in each of this many periods of a comparison.
 const PERIODS: usize = 5;
@@ -68,6 +68,24 @@ enum Symptom {
     NoConnection,
 }
 
+/// The clients whose requests a comparison includes.
+#[derive(Clone, Copy)]
+enum Clients {
+    All,
+    Only(u32),
+    Without(u32),
+}
+
+impl Clients {
+    fn include(self, sample: &RequestSample) -> bool {
+        match self {
+            Clients::All => true,
+            Clients::Only(client) => sample.client == client,
+            Clients::Without(client) => sample.client != client,
+        }
+    }
+}
+
 struct Timing {
     /// The least time that a comparison covers.
     window_ms: u64,
@@ -108,20 +126,14 @@ impl RequestEvidence {
     }
 
     fn verdict_on(&self, symptom: Symptom) -> RequestVerdict {
-        if !self.compare(symptom, 0, None).is_suspicious() {
+        if !self.compare(symptom, 0, Clients::All).is_suspicious() {
             return RequestVerdict::Good;
         }
 
-        // One client's requests prove nothing, unless it sends most of them, as a proxy does.
         let Timing { window_ms, patience_ms } = self.timing(symptom);
-        let everyone = self.compare(symptom, window_ms, None);
-        let worst_client = everyone.worst_client();
-        let others = self.compare(symptom, window_ms, worst_client);
-        let is_main_client =
-            Tally::count(everyone.old.iter().map(|sample| Some(sample.client) == worst_client)).share() > 0.5;
-
         let mut must_wait = self.observed_ms < SUSPICION_MS;
-        for comparison in is_main_client.then_some(everyone).into_iter().chain([others]) {
+        for clients in self.compare(symptom, window_ms, Clients::All).credible_clients() {
+            let comparison = self.compare(symptom, window_ms, clients);
             if comparison.is_worse_now() {
                 if self.observed_ms >= patience_ms && comparison.is_proven(window_ms) {
                     return RequestVerdict::Worse(comparison.describe(self.has_old_pods));
@@ -142,9 +154,9 @@ impl RequestEvidence {
         }
     }
 
-    /// Selects the samples of the last `window_ms` or longer, without those of one client.
-    fn compare(&self, symptom: Symptom, window_ms: u64, ignored_client: Option<u32>) -> Comparison<'_> {
-        let counts = |sample: &&RequestSample| Some(sample.client) != ignored_client;
+    /// Selects the samples of the last `window_ms` or longer.
+    fn compare(&self, symptom: Symptom, window_ms: u64, clients: Clients) -> Comparison<'_> {
+        let counts = |sample: &&RequestSample| clients.include(sample);
         let mut new = Vec::new();
         for sample in self.new.iter().filter(counts) {
             if sample.age_ms > MAX_AGE_MS || (sample.age_ms > window_ms && new.len() >= COMPARED_SAMPLES) {
@@ -220,7 +232,9 @@ impl Comparison<'_> {
     fn is_worse_now(&self) -> bool {
         let new = self.tally(&self.new);
         let old = self.tally(&self.old);
-        let is_current = self.new.first().is_some_and(|newest| newest.age_ms <= MAX_SILENCE_MS);
+        // During an outage, no request says whether a cache is still cold.
+        let newest = self.new.iter().find(|sample| self.has_symptom(sample).is_some());
+        let is_current = newest.is_some_and(|newest| newest.age_ms <= MAX_SILENCE_MS);
         is_current && old.all > 0 && new.affected >= SAMPLES_FOR_OVERTIME && self.exceeds(new, old)
     }
 
@@ -235,10 +249,11 @@ impl Comparison<'_> {
         let new_periods = self.tally_periods(&self.new, &ages_ms);
         let old_periods = self.tally_periods(&self.old, &ages_ms);
         let old = self.tally(&self.old);
-        let has_lasted = new_periods
-            .into_iter()
-            .zip(old_periods)
-            .all(|(new, old_in_period)| new.all == 0 || (self.exceeds(new, old) && self.exceeds(new, old_in_period)));
+        // The ends of an outage may reach a little into the first and the last period.
+        let least_share = self.tally(&self.new).share() / 2.0;
+        let has_lasted = new_periods.into_iter().zip(old_periods).all(|(new, old_in_period)| {
+            new.all == 0 || (new.share() >= least_share && self.exceeds(new, old) && self.exceeds(new, old_in_period))
+        });
 
         has_lasted && without_worst_periods(new_periods).differs_significantly(old)
     }
@@ -251,6 +266,15 @@ impl Comparison<'_> {
             periods[index as usize] = periods[index as usize].plus(self.tally(&[*sample]));
         }
         periods
+    }
+
+    /// The groups that are judged, each by itself. One client's requests prove nothing, unless it sends most of them, as
+    /// a proxy does.
+    fn credible_clients(&self) -> Vec<Clients> {
+        let Some(worst) = self.worst_client() else { return Vec::new() };
+        let is_main_client = Tally::count(self.old.iter().map(|sample| sample.client == worst)).share() > 0.5;
+
+        if is_main_client { vec![Clients::Only(worst), Clients::Without(worst)] } else { vec![Clients::Without(worst)] }
     }
 
     /// The client with the most affected requests at the new pods.

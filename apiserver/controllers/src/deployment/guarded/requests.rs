@@ -4,7 +4,10 @@
 use std::{collections::HashMap, net::IpAddr};
 
 use minipod_api_types::Service;
-use minipod_decisions::node_queries::{NodeRequest, NodeResponse, SampledRequests};
+use minipod_decisions::{
+    node_queries::{NodeRequest, NodeResponse, SampledRequests},
+    service_selection::selects_pod,
+};
 use minipod_proto::{
     Kind, Resource,
     guarded_rollouts::{FailureKind, RolloutWait},
@@ -13,11 +16,12 @@ use minipod_proto::{
 
 use super::{
     evaluation::{EvaluationResult, ReplicaSetEvaluation, RolloutFailure},
+    outages::has_outage_beside,
     phases::PhaseInputs,
     record::{RolloutRecord, timer_start},
     request_rule::{MAX_AGE_MS, RequestEvidence, RequestVerdict},
 };
-use crate::{ClusterView, ControllerPlan, owner::count, pods};
+use crate::{ControllerPlan, owner::count, pods};
 
 /// The time between two polls.
 const POLL_INTERVAL_S: u32 = 2;
@@ -47,7 +51,14 @@ impl PhaseInputs<'_> {
             return by_status;
         }
 
-        let verdict = self.request_verdict(evaluation, &old_pods, record, plan);
+        let verdict = match self.request_verdict(evaluation, &old_pods, record, plan) {
+            RequestVerdict::Worse(_) if old_pods.is_empty() && self.awaits_end_of_outage(evaluation, record) => {
+                // The pods of other Services trigger no reconcile pass.
+                plan.wake_at(self.context.now.plus_seconds(1));
+                RequestVerdict::Wait
+            }
+            verdict => verdict,
+        };
         record.progress.has_served_well |= verdict == RequestVerdict::Good;
         match (verdict, by_status) {
             (RequestVerdict::Worse(cause), _) => {
@@ -71,6 +82,16 @@ impl PhaseInputs<'_> {
             RequestVerdict::Inconclusive => record.verdict.cause_kind != Some(FailureKind::WorseResponses),
             RequestVerdict::Wait | RequestVerdict::Worse(_) => false,
         }
+    }
+
+    /// The wait has a deadline, because the other Service may be down as a result of the new version.
+    fn awaits_end_of_outage(&self, evaluation: &ReplicaSetEvaluation, record: &RolloutRecord) -> bool {
+        let context = self.context;
+        let deadline = timer_start(record.progress.ready_since_ms, context).plus_seconds(evaluation.rules.deadline_s);
+        let since_ms = record.progress.since_ms.saturating_sub_unsigned(MAX_AGE_MS);
+
+        context.now.unix_ms() < deadline.unix_ms()
+            && evaluation.ready().next().is_some_and(|seen| has_outage_beside(seen.pod, since_ms, context))
     }
 
     fn old_pods(&self, record: &RolloutRecord) -> PodAddresses {
@@ -130,7 +151,15 @@ impl PhaseInputs<'_> {
     ) -> Option<NodeRequest> {
         self.find(&record.verdict.stable)?;
         let since_ms = new_pods.created_ms.values().min()?.saturating_sub_unsigned(MAX_AGE_MS);
-        let services = services_of(evaluation.ready().next()?.pod, self.context.view);
+        let pod = evaluation.ready().next()?.pod;
+        let services: Vec<String> = self
+            .context
+            .view
+            .list_typed::<Service>(pod.namespace())
+            .iter()
+            .filter(|service| selects_pod(service, pod))
+            .map(|service| service.object().key())
+            .collect();
 
         (!services.is_empty()).then_some(NodeRequest::SampleRequests { services, since_ms })
     }
@@ -138,14 +167,16 @@ impl PhaseInputs<'_> {
 
 /// The IPs of some pods.
 struct PodAddresses {
-    /// When each pod was created. Its IP may have belonged to another pod before.
+    /// When each pod was created, or updated in place. Its IP may have belonged to another revision before.
     created_ms: HashMap<IpAddr, i64>,
 }
 
 impl PodAddresses {
     fn new<'p>(pods: impl Iterator<Item = &'p Pod>) -> PodAddresses {
-        let addresses =
-            pods.filter_map(|pod| Some((pod.status().pod_ip.parse().ok()?, pod.meta().creation_timestamp?.unix_ms())));
+        let addresses = pods.filter_map(|pod| {
+            let updated = pod.spec().in_place_update().and_then(|update| update.time);
+            Some((pod.status().pod_ip.parse().ok()?, updated.or(pod.meta().creation_timestamp)?.unix_ms()))
+        });
         PodAddresses { created_ms: addresses.collect() }
     }
 
@@ -178,14 +209,4 @@ fn assign_samples(
 
     evidence.new.sort_by_key(|sample| sample.age_ms);
     evidence.old.sort_by_key(|sample| sample.age_ms);
-}
-
-/// The keys of the Services that select a pod.
-fn services_of(pod: &Pod, view: &dyn ClusterView) -> Vec<String> {
-    let mut services = view.list(Kind::Service, &pod.meta().namespace);
-    services.retain(|service| {
-        let selector = service.decoded().parsed::<Service>().and_then(|service| service.pod_selector());
-        selector.is_some_and(|selector| selector.matches(&pod.meta().labels))
-    });
-    services.iter().map(|service| service.key()).collect()
 }

@@ -237,18 +237,28 @@ impl Simulation<'_> {
     }
 }
 
-#[test]
-fn fewer_than_one_in_a_thousand_good_versions_fail() {
-    const ROLLOUTS: u64 = 3_000;
+fn assert_few_good_versions_fail(seeds: Range<u64>) {
+    let rollouts = seeds.end - seeds.start;
     let mut failures = Vec::new();
-    for seed in 0..ROLLOUTS {
+    for seed in seeds {
         let mut rng = Rng::with_seed(seed);
         let scenario = Scenario::good(&mut rng);
         failures.extend(Simulation::roll_out(&scenario, rng).map(|cause| format!("{seed}: {cause} in {scenario:?}")));
     }
 
-    println!("{} of {ROLLOUTS} have failed: {failures:#?}", failures.len());
-    assert!((failures.len() as u64) < ROLLOUTS / 1_000);
+    println!("{} of {rollouts} have failed: {failures:#?}", failures.len());
+    assert!((failures.len() as u64) < rollouts / 1_000);
+}
+
+#[test]
+fn fewer_than_one_in_a_thousand_good_versions_fail() {
+    assert_few_good_versions_fail(0..3_000);
+}
+
+/// Do not tune the rule on these seeds.
+#[test]
+fn the_rule_holds_on_other_seeds() {
+    assert_few_good_versions_fail(2_000_000..2_040_000);
 }
 
 #[test]

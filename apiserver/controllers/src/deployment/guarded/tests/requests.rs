@@ -3,16 +3,21 @@
 use std::{cell::RefCell, collections::BTreeMap, net::IpAddr, rc::Rc, sync::Arc};
 
 use minipod_decisions::node_queries::{NodeQuery, NodeRequest, NodeResponse, SampledRequests};
-use minipod_proto::guarded_rollouts::{
-    FailureKind,
-    RolloutPhase::{self, Held, Released, RolledBack},
-    RolloutWait,
+use minipod_proto::{
+    Resource,
+    guarded_rollouts::{
+        FailureKind,
+        RolloutPhase::{self, Held, Released, RolledBack},
+        RolloutWait,
+    },
 };
 use minipod_routing::samples::{EndpointSamples, RequestSample, SampleResult};
 
 use super::world::{CLAIM, RECREATE, World};
 
 const SERVICE: &str = "kind: Service\nmetadata: {name: a}\nspec: {selector: {app: a}, ports: [{port: 80}]}";
+const DATABASE: &str = "kind: Service\nmetadata: {name: db}\nspec: {selector: {app: db}, ports: [{port: 5432}]}\n---\n\
+    kind: Pod\nmetadata: {name: db, labels: {app: db}}\nspec: {containers: [{name: c, image: db}]}";
 
 /// What a gateway has sampled. `age_ms` holds the time of each request.
 #[derive(Default)]
@@ -63,6 +68,19 @@ impl Site {
         Site::new(World::released(spec))
     }
 
+    /// A site that keeps no old pod, and whose namespace has had a database for some minutes.
+    fn with_database() -> Site {
+        let mut site = Site::released(RECREATE);
+        site.world.patch("spec: {progressDeadlineSeconds: 300}").cluster.add(DATABASE);
+        site.run(90);
+        site
+    }
+
+    fn set_database_ready(&mut self, is_ready: bool) -> &mut Site {
+        self.world.behaviours.insert("db", if is_ready { "db" } else { "never-ready" });
+        self
+    }
+
     fn release(&mut self, image: &str) -> &mut Site {
         self.world.release(image);
         self
@@ -81,7 +99,9 @@ impl Site {
         let now_ms = self.world.cluster.context().now.unix_ms();
         gateway.now_ms = now_ms + 1_000;
 
-        for pod in self.world.pods().iter().filter(|pod| pod.condition_true("Ready") && !pod.is_terminating()) {
+        let mut pods = self.world.pods();
+        pods.retain(|pod| pod.condition_true("Ready") && !pod.is_terminating() && pod.name() != "db");
+        for pod in &pods {
             let image = pod.spec().containers[0].image.split('@').next().expect("a name");
             let samples = gateway.samples.entry(pod.status().pod_ip.parse().expect("an IP")).or_default();
             for number in 0..self.rate {
@@ -167,6 +187,28 @@ fn an_outage_or_one_client_fails_no_rollout() {
     site.world.patch("metadata: {annotations: {minipod.dev/release-watch: 3m}}");
     site.release("good-2").run(20).is_database_down = true;
     site.run_until(Released);
+}
+
+#[test]
+fn without_old_pods_a_step_waits_while_another_service_is_down() {
+    let mut site = Site::with_database();
+    site.release("good-2").set_database_ready(false).is_database_down = true;
+    assert_eq!(site.run(200).world.verdict().waits_for, Some(RolloutWait::Requests));
+
+    // The app takes some time to reconnect.
+    site.set_database_ready(true).run(30).is_database_down = false;
+    site.run_until(Released);
+}
+
+#[test]
+fn only_a_recent_outage_delays_a_rollback_and_only_until_the_deadline() {
+    assert!(Site::with_database().release("fails").run_until(RolledBack) < 80);
+
+    let mut site = Site::with_database();
+    assert!(site.set_database_ready(false).run(310).release("fails").run_until(RolledBack) < 80);
+
+    let seconds = Site::with_database().release("fails").set_database_ready(false).run_until(RolledBack);
+    assert!((300..320).contains(&seconds), "{seconds} s");
 }
 
 #[test]

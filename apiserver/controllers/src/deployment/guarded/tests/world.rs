@@ -254,6 +254,7 @@ fn status_of(behaviour: &str, pod: &Pod, start: Time, now: Time) -> Json {
         ("good-but-reported-late", ..2) => {
             json!({"name": "c", "state": {"running": {"startedAt": start.plus_seconds(-1)}}})
         }
+        ("good-after-10s", ..10) => runs(false),
         ("bad-init", _) => {
             inits.push(crashed("init", "Error", 1, restarts(0)));
             waits("PodInitializing")
