@@ -32,6 +32,11 @@ spec:
         readinessProbe: {tcpSocket: {port: PORT}, periodSeconds: 1, failureThreshold: 1}
 ";
 
+/// Prints the page that `port-forward` gets from the Service.
+const FORWARD: &str = r"minictl port-forward svc/site :80 >forward.log 2>&1 &
+    until local=$(grep -om1 '127.0.0.1:[0-9]*' forward.log); do sleep 0.1; done
+    curl -s http://$local/; kill $!";
+
 fn roll_out(shell: &Shell, port: &str, server: &str) -> Result<String, String> {
     shell.save("site.yaml", &APP.replace("PORT", port).replace("SERVER", server));
     shell.output_of("minictl apply -f site.yaml");
@@ -58,5 +63,6 @@ async fn a_changed_port_survives_a_rollback_and_an_undo() {
     shell.output_of("minictl annotate --overwrite deployment/site minipod.dev/release-watch=1h");
     shell.output_of("minictl rollout undo deployment/site && minictl rollout status deployment/site");
     wait::until_true("the old port", || fetch(address) == "8080").await;
+    assert_eq!(shell.output_of(FORWARD).trim(), "8080");
     cluster.local.stop().expect("taken down");
 }

@@ -1,9 +1,12 @@
 //! For `minictl port-forward svc/NAME`: maps a Service port to its target port.
 
-use minipod_api_types::{IntOrString, Protocol, Service, ServicePort};
-use minipod_proto::v1::Object;
+use minipod_api_types::{EndpointPort, EndpointSlice, IntOrString, Protocol, Service, ServicePort};
+use minipod_client::Query;
+use minipod_proto::v1::{Object, Pod};
+use minipod_proto::{Kind, Resource};
 
 use super::ports::RemotePort;
+use crate::connection::Connection;
 use crate::error::CliError;
 use crate::objects;
 
@@ -16,8 +19,23 @@ pub struct Port {
     pub target: RemotePort,
 }
 
-/// Finds the Service port with the given number or name.
-pub fn port(service: &Object, wanted: &RemotePort) -> Result<Port, CliError> {
+/// The ports at which a Service reaches a pod. After a rollback or an undo, they may differ from its `targetPort`s.
+/// Empty if the pod is no endpoint yet, or the user may not list EndpointSlices.
+pub async fn endpoint_ports(connection: &Connection, service: &Object, pod: &Pod) -> Vec<EndpointPort> {
+    let meta = service.meta();
+    let query = Query::namespace(&meta.namespace).with_labels(format!("kubernetes.io/service-name={}", meta.name));
+    let Ok(slices) = connection.client.list_objects(Kind::EndpointSlice, &query).await else { return Vec::new() };
+
+    let mut slices = slices.items.iter().filter_map(|slice| objects::content::<EndpointSlice>(slice).ok());
+    slices.find(|slice| lists_pod(slice, pod)).map(|slice| slice.ports).unwrap_or_default()
+}
+
+fn lists_pod(slice: &EndpointSlice, pod: &Pod) -> bool {
+    slice.endpoints.iter().filter_map(|endpoint| endpoint.target_ref.as_ref()).any(|target| target.uid == pod.uid())
+}
+
+/// Finds the Service port with the given number or name. The pod's [`endpoint_ports`] override its `targetPort`.
+pub fn port(service: &Object, wanted: &RemotePort, of_endpoint: &[EndpointPort]) -> Result<Port, CliError> {
     let mut ports = objects::content::<Service>(service)?.spec.ports;
     ports.retain(|port| port.protocol == Protocol::TCP);
     let (found, shown) = match wanted {
@@ -38,6 +56,11 @@ pub fn port(service: &Object, wanted: &RemotePort) -> Result<Port, CliError> {
     };
 
     let number = u16::try_from(found.port).map_err(objects::unreadable)?;
+    let in_use = of_endpoint.iter().find(|port| port.name == found.name).and_then(|port| port.port);
+    if let Some(target) = in_use {
+        return Ok(Port { number, target: RemotePort::Number(u16::try_from(target).map_err(objects::unreadable)?) });
+    }
+
     let target = match found.target_port() {
         IntOrString::String(name) if !name.is_empty() => RemotePort::Name(name.clone()),
         IntOrString::Int(target @ 1..) => RemotePort::Number(u16::try_from(*target).map_err(objects::unreadable)?),
@@ -73,10 +96,15 @@ mod tests {
             (RemotePort::Number(8443), None),
             (named("http"), None),
         ] {
-            assert_eq!(port(&service, &wanted).ok(), expected, "{wanted:?}");
+            assert_eq!(port(&service, &wanted, &[]).ok(), expected, "{wanted:?}");
         }
 
-        let hint = port(&service, &named("x")).expect_err("no such port").hint();
+        let kept = [EndpointPort { name: "tls".into(), port: Some(9443), ..EndpointPort::default() }];
+        for (number, target) in [(443, RemotePort::Number(9443)), (80, named("http"))] {
+            assert_eq!(port(&service, &RemotePort::Number(number), &kept).ok(), Some(Port { number, target }));
+        }
+
+        let hint = port(&service, &named("x"), &[]).expect_err("no such port").hint();
         assert_eq!(hint.as_deref(), Some("its TCP ports are: 443 (tls), 80 (web), 7"));
     }
 }

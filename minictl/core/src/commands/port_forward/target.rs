@@ -47,8 +47,12 @@ impl ForwardTarget {
             return Err(CliError::usage(message, "wait for it: --pod-running-timeout=1m"));
         }
 
+        let of_endpoint = match service {
+            Some(service) => service::endpoint_ports(connection, service, &pod).await,
+            None => Vec::new(),
+        };
         let numbers = ports.iter().map(|ports| {
-            let of_service = service.map(|service| service::port(service, &ports.remote)).transpose()?;
+            let of_service = service.map(|service| service::port(service, &ports.remote, &of_endpoint)).transpose()?;
             let remote = of_service.as_ref().map_or(&ports.remote, |port| &port.target).number(&pod)?;
             Ok((ports.local.or(of_service.map(|port| port.number)).unwrap_or(remote), remote))
         });
