@@ -23,6 +23,7 @@ mod scrape;
 mod sidecar_release;
 mod sleep;
 mod up;
+mod updates;
 mod volumes;
 mod whole_cluster;
 mod workloads;
@@ -115,6 +116,8 @@ enum Bench {
     Up,
     /// `compose up` of three services and an update of one, compared with Docker Compose.
     Compose(compose::Flags),
+    /// What the users of the reference app notice of updates, compared with Docker Compose and Kubernetes.
+    Updates(updates::Flags),
     /// Recovery time after losing the datastore leader, an API server or a node.
     Failover(failover::Flags),
     /// The gateway compared with nginx, haproxy and traefik.
@@ -161,6 +164,7 @@ async fn main() -> ExitCode {
         Bench::ImageUpdate => ("image-update", image_update::run().await),
         Bench::Up => ("up", up::run()),
         Bench::Compose(flags) => ("compose", compose::run(&flags).await),
+        Bench::Updates(flags) => ("updates", updates::run(&flags).await),
         Bench::Login => ("login", login::run().await),
         Bench::Failover(flags) => ("failover", failover::run(&flags).await),
         Bench::Volumes(flags) => ("volumes", volumes::run(&flags).await),

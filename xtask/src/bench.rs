@@ -94,10 +94,11 @@ const BENCHES: &[Bench] = &[
     Bench { name: "apiserver", binary: "minipod-bench", arguments: &["apiserver"], needs: &[] },
     Bench { name: "one-change", binary: "minipod-bench", arguments: &["one-change"], needs: &[] },
     Bench { name: "problems", binary: "minipod-bench", arguments: &["problems"], needs: &[] },
-    // These three compare with a real Kubernetes control plane, which `kubernetes_tools` installs.
+    // These four compare with a real Kubernetes control plane, which `kubernetes_tools` installs.
     Bench { name: "workloads", binary: "minipod-bench", arguments: &["workloads"], needs: &[] },
     Bench { name: "kubernetes-api", binary: "minipod-bench", arguments: &["kubernetes-api"], needs: &[] },
     Bench { name: "whole-cluster", binary: "minipod-bench", arguments: &["whole-cluster"], needs: &[] },
+    Bench { name: "updates", binary: "minipod-bench", arguments: &["updates"], needs: &[] },
     Bench { name: "schedule-e2e", binary: "minipod-bench", arguments: &["schedule-e2e"], needs: &[] },
     // This benchmark compares the datastore with Debian's etcd, on the file system of the working directory.
     Bench { name: "store", binary: "minipod-store-bench", arguments: &[], needs: &[] },
@@ -129,7 +130,8 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
 
     let mut command = prepare(bench, build)?;
     command.args(bench.arguments).args(rest).stderr(Stdio::inherit());
-    let docker = (name == "compose").then(|| compose::install().and_then(|()| Daemon::ensure())).transpose()?;
+    let needs_docker = matches!(name, "compose" | "updates");
+    let docker = needs_docker.then(|| compose::install().and_then(|()| Daemon::ensure())).transpose()?;
     run::step(&format!("measure {name}"));
     let done = command.stdin(Stdio::null()).output();
     drop(docker);
@@ -150,10 +152,13 @@ fn prepare(bench: &Bench, build: Build) -> Result<Command, String> {
     let (program, bin_dir) = build.make(bench)?;
     let mut command = if bench.name == "apiserver" { in_own_network(&program) } else { Command::new(program) };
     command.env("MINIPOD_BIN_DIR", bin_dir).env("MINIPOD_IMAGES", images::dir());
-    if matches!(bench.name, "kubernetes-api" | "workloads" | "whole-cluster") {
+    if matches!(bench.name, "kubernetes-api" | "workloads" | "whole-cluster" | "updates") {
         command.env("MINIPOD_JUDGES", kubernetes_tools::install()?);
     }
-    if bench.name == "whole-cluster" {
+    if bench.name == "updates" {
+        images::filebox::build()?;
+    }
+    if matches!(bench.name, "whole-cluster" | "updates") {
         images::build_pause()?;
         command.env("MINIPOD_PEER_RUNTIME", unpack_peer_runtime()?);
     }

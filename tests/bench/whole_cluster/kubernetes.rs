@@ -4,6 +4,7 @@
 
 use std::fs;
 use std::io;
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::Command;
 
@@ -19,7 +20,7 @@ pub const DAEMONS: &[&str] =
 /// The configuration directory. It also appears in `containerd.toml`.
 const CONFIG: &str = "/run/peer";
 /// The node's address, from a documentation range (RFC 5737). The kubelet refuses a loopback address.
-const NODE_IP: &str = "192.0.2.1";
+pub const NODE_IP: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 const POD_RANGE: &str = "10.244.0.0/24";
 
 /// Starts etcd, the API server, the scheduler and the controller manager.
@@ -38,7 +39,7 @@ pub async fn start_node(plane: &mut ControlPlane) -> Result<(), String> {
     let runtime = std::env::var_os("MINIPOD_PEER_RUNTIME");
     let runtime = runtime.ok_or("MINIPOD_PEER_RUNTIME is not set: use `cargo xtask bench whole-cluster`")?;
     configure(Path::new(&runtime)).map_err(|error| format!("write the configuration to {CONFIG}: {error}"))?;
-    output_of(Command::new("ip").args(["address", "add", NODE_IP, "dev", "lo"]))?;
+    output_of(Command::new("ip").args(["address", "add", &NODE_IP.to_string(), "dev", "lo"]))?;
 
     // containerd searches PATH for its shim.
     let path = format!("PATH={CONFIG}/runtime/usr/bin:{}", std::env::var("PATH").unwrap_or_default());
@@ -75,7 +76,8 @@ fn configure(runtime: &Path) -> io::Result<()> {
     fs::write(dir.join("kubelet.yaml"), include_str!("kubelet.yaml"))
 }
 
-fn import(archive: &Path) -> Result<String, String> {
+/// Loads an image into containerd.
+pub fn import(archive: &Path) -> Result<String, String> {
     let mut ctr = Command::new(format!("{CONFIG}/runtime/usr/bin/ctr"));
     output_of(ctr.args(["--namespace=k8s.io", "images", "import"]).arg(archive))
 }

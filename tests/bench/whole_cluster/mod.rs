@@ -5,8 +5,8 @@
 //! starts minipod or [`kubernetes`], and [`measure`] prints the results.
 
 mod churn;
-mod kubernetes;
-mod machine;
+pub mod kubernetes;
+pub mod machine;
 mod measure;
 
 use std::collections::BTreeMap;
@@ -114,7 +114,10 @@ pub async fn run_side(side: Side, load: &Load) -> Result<(), String> {
 
 /// Runs `work`. If it fails or panics, prints the logs in the directory of `kubeconfig`, because they vanish with the
 /// private machine.
-async fn with_logs_on_failure(kubeconfig: &Path, work: impl Future<Output = Result<(), String>>) -> Result<(), String> {
+pub async fn with_logs_on_failure(
+    kubeconfig: &Path,
+    work: impl Future<Output = Result<(), String>>,
+) -> Result<(), String> {
     let dir = kubeconfig.with_file_name("");
     let dir_of_hook = dir.clone();
     // A panic aborts a release build, so only a hook can still print.
