@@ -110,6 +110,14 @@ async fn until_listed(server: &Server, address: &str, is_listed: bool) {
     .await;
 }
 
+async fn counts_as_running(server: &Server, address: &str) -> bool {
+    let client = Client::new(&Options::servers(&format!("http://{}", server.address))).expect("an address");
+    let mut running = Vec::new();
+    client.inspect_store(|piece| running.extend(piece.servers)).await.expect("inspected");
+
+    running.iter().any(|server| server.address == address)
+}
+
 /// minictl remembers the listed servers, and would fall back from a restored copy to the original cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_servers_from_before_a_restore_are_not_listed() {
@@ -121,9 +129,11 @@ async fn the_servers_from_before_a_restore_are_not_listed() {
     let summary = ReplicaSummary { secure: ORIGINAL.into(), ..ReplicaSummary::default() };
     storage.put(vec![KeyWrite::Put(keys::replica("original"), summary.encode_to_vec())]).await.expect("written");
     until_listed(&cluster.server, ORIGINAL, true).await;
+    assert!(counts_as_running(&cluster.server, ORIGINAL).await);
 
     storage.put(vec![KeyWrite::Put(RESTORED_KEY.into(), b"true".into())]).await.expect("written");
     register_with(&cluster.server, seen.as_ref()).await;
     until_listed(&cluster.server, ORIGINAL, false).await;
+    assert!(!counts_as_running(&cluster.server, ORIGINAL).await, "its clock would seem to be behind");
     assert!(storage.get(keys::replica("original")).await.expect("read").0.is_some(), "the record has only expired");
 }

@@ -112,6 +112,8 @@ pub struct MoveSpec {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub node: String,
     pub promote: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub whole_app: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,6 +129,8 @@ pub struct RestoreSpec {
     pub from_namespace: String,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub undo: bool,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub path: String,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

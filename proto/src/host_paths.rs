@@ -110,7 +110,8 @@ pub fn is_within(path: &str, outer: &str) -> bool {
 }
 
 /// Whether a relative path consists of ordinary names.
-fn is_plain(path: &str) -> bool {
+#[must_use]
+pub fn is_plain(path: &str) -> bool {
     let is_name = |name: &str| !matches!(name, "" | "." | ".." | RESTORE_DIRECTORY);
     path.len() <= MAX_PATH_BYTES && !path.contains('\0') && path.split('/').all(is_name)
 }

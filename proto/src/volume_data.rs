@@ -47,6 +47,10 @@ pub struct DataRecord {
     /// The paths of its node that the PVC stands for, see [`crate::host_paths`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host_paths: Option<HostPaths>,
+    /// Whether the PVC gets a directory although it requests `ReadWriteMany`. Admission decides that once, so a PVC
+    /// that has been waiting for a PersistentVolume never starts empty.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub shared_on_one_node: bool,
     /// Whether the PVC waits for its initial content, see [`AWAIT_RESTORE`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub awaits_restore: bool,
@@ -60,6 +64,9 @@ pub struct DataRecord {
     /// same value.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub restored_by: String,
+    /// The only path that this restore overwrote, relative to the volume's root. Empty if it overwrote everything.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub restored_path: String,
     /// The epoch of the spare copy that holds the overwritten data. Each undo attempt appends an epoch to which it may
     /// rename the copy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -340,6 +347,12 @@ impl DataRecord {
     #[must_use]
     pub fn damaged_destination(&self) -> Option<&str> {
         self.backup_damaged_in.as_deref()
+    }
+
+    /// The path that the next undo exchanges. `None` if it switches the whole volume, as to a recovered one.
+    #[must_use]
+    pub fn path_for_undo(&self) -> Option<&str> {
+        (!self.restored_path.is_empty() && self.undo_epochs.is_empty()).then_some(&self.restored_path)
     }
 
     /// The settings of the standby copy, if the PVC has one.

@@ -167,6 +167,93 @@ pub enum HostPathWork {
     Undo { claim: CopyName, next_epoch: Option<u64> },
     /// Completes the restore or undo of the PVC's present epoch, if any. Reports [`Report::Replaced`].
     Finish { claim: CopyName },
+    /// A step of a move that copies host paths.
+    Move { claim: CopyName, step: PathMoveWork },
+    /// Stages one path of a backup, and reports [`Report::Passed`]. See [`PartPlacement`] for the rest.
+    RestorePart(PartRestore),
+    /// Brings back what the last `RestorePart` has replaced, once for each request `by`. Without `by` it only checks
+    /// that this content exists.
+    UndoPart { claim: CopyName, by: Option<String> },
+}
+
+/// The restore of one file or directory into a PVC that keeps its epoch.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartRestore {
+    pub claim: CopyName,
+    /// The root of the host paths that the PVC stands for. `None` for its own directory.
+    pub host_root: Option<String>,
+    /// The path below that root, and below the snapshot's.
+    pub entry: String,
+    pub placement: PartPlacement,
+    pub snapshot: String,
+    /// The name of the PVC that was backed up.
+    pub source: String,
+    pub password: Password,
+    /// The space that the whole snapshot needs, if it is known.
+    pub whole_bytes: Option<u64>,
+}
+
+/// Where a [`PartRestore`] puts its content.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PartPlacement {
+    /// In place of the entry, once for each request `by`. The agent waits for [`Order::Seal`], exchanges the two, and
+    /// reports [`Report::Sealed`].
+    Replace { by: String },
+    /// At the entry if that is missing, and otherwise at its sibling `beside`. Reports [`Report::Replaced`].
+    Add { beside: String },
+}
+
+/// A step of a move that copies host paths. The target stages them like a restore, in the journal of the moving PVC
+/// that the steps name, the *carrier*. All paths are absolute.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PathMoveWork {
+    /// Creates the directory of a PVC that stands for host paths, which no pod may have needed so far.
+    ProvideDirectory,
+    /// Reports [`Report::Surveyed`]. The source measures the paths for at most `measure_ms`.
+    Survey { paths: Vec<String>, is_source: bool, measure_ms: u64 },
+    /// Reads all files of a path, and reports [`Report::Digest`].
+    Digest { path: String },
+    /// Prepares the target for these paths of the source. `companions` has the uids of the other moving PVCs.
+    Stage { companions: Vec<String>, paths: Vec<SurveyedPath> },
+    /// As [`Work::Send`].
+    Send { path: String },
+    /// As [`Work::Receive`], into the staged place of the path.
+    Receive { path: String, kind: PathKind },
+    /// Ties the staged paths to `epoch`. They take their places once the PVCs refer to it.
+    Seal { epoch: u64 },
+}
+
+/// What a node has at a host path.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SurveyedPath {
+    pub path: String,
+    pub kind: PathKind,
+    /// False for a missing path, an empty file, and a tree of empty directories.
+    pub has_files: bool,
+    /// Equal on two nodes only if they run on one machine, and see the same inode.
+    pub identity: String,
+    pub bytes: u64,
+    /// The directories above the path, from its parent up to the last one before `/`.
+    pub parents: Vec<Ownership>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PathKind {
+    #[default]
+    Missing,
+    Directory,
+    File,
+    /// A socket, a device or a named pipe.
+    Special,
+}
+
+/// The owner and the permissions of a directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ownership {
+    pub uid: u32,
+    pub gid: u32,
+    pub mode: u32,
 }
 
 /// An image that a pod will need.
@@ -260,6 +347,10 @@ pub enum Report {
     Located {
         is_same_file: bool,
     },
+    /// In the order of the request's paths.
+    Surveyed(Vec<SurveyedPath>),
+    /// A hash of the names, owners, modes and content of a tree.
+    Digest(String),
     /// Host paths have their restored content. The `kept_in` directories have what it has replaced.
     Replaced {
         paths: Vec<String>,

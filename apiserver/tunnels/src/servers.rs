@@ -16,18 +16,26 @@ use crate::sessions::Identity;
 /// has not done so for this long.
 const SUMMARY_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// The summaries of running servers. Those in a restored snapshot arrive anew with each start of this server.
+fn recent(cache: &Cache) -> Vec<ObservedReplica> {
+    let restored_at = cache.restored_at();
+    let all = cache.replicas().into_values();
+
+    all.filter(|seen| seen.at.elapsed() < SUMMARY_TIMEOUT && seen.revision >= restored_at).collect()
+}
+
 /// The TLS addresses of all running API servers. This server's address comes first.
 pub(super) fn running(own: &Identity, cache: &Cache) -> Vec<String> {
     let is_other = |address: &String| *address != own.secure;
-    let fresh = cache.replicas().into_values().filter(|seen| seen.at.elapsed() < SUMMARY_TIMEOUT);
+    let fresh = recent(cache).into_iter();
     let others: BTreeSet<String> = fresh.map(|seen| seen.secure).filter(is_other).collect();
     std::iter::once(own.secure.clone()).chain(others).filter(|address| !address.is_empty()).collect()
 }
 
 /// The last heartbeat record of each other running API server. A server that has restarted counts once.
 pub fn others_running(own: &Identity, cache: &Cache) -> Vec<ObservedReplica> {
-    let mut fresh = Vec::from_iter(cache.replicas().into_values());
-    fresh.retain(|seen| seen.at.elapsed() < SUMMARY_TIMEOUT && seen.relay != own.relay);
+    let mut fresh = recent(cache);
+    fresh.retain(|seen| seen.relay != own.relay);
     fresh.sort_by(|one, other| (&one.relay, other.revision).cmp(&(&other.relay, one.revision)));
     fresh.dedup_by(|later, first| later.relay == first.relay);
     fresh
@@ -109,7 +117,7 @@ fn shown(secure: String, address: String) -> String {
 pub fn flags_of_running(own: &Identity, cache: &Cache) -> Vec<ServerFlags> {
     let mut others = BTreeMap::new();
     // A server that was killed and restarted has two summaries for a while. The newer one wins.
-    let mut fresh: Vec<_> = cache.replicas().into_values().filter(|seen| seen.at.elapsed() < SUMMARY_TIMEOUT).collect();
+    let mut fresh = recent(cache);
     fresh.sort_by_key(|seen| seen.revision);
     for seen in fresh {
         others.insert(shown(seen.secure, seen.address), seen.flags);

@@ -42,6 +42,41 @@ impl Repository {
         self.restore_entries(snapshot, claim, &[".".to_owned()], into, progress)
     }
 
+    /// The size of the files at a relative path of a PVC's snapshot, holes included. `None` if it has no such path.
+    pub fn measure_entry(&self, snapshot: &str, claim: &str, entry: &str) -> Result<Option<u64>, Error> {
+        let measure = || {
+            let mut items = self.queue(snapshot, claim, &[entry.to_owned()])?;
+            items.reads_content = false;
+
+            let mut bytes = None;
+            while let Some(found) = items.next_entry()? {
+                if Path::new(OsStr::from_bytes(&found.path)).starts_with(entry) {
+                    bytes = Some(found.size.saturating_add(bytes.unwrap_or(0)));
+                }
+            }
+            Ok::<_, Error>(bytes)
+        };
+        measure().context(format_args!("measure {entry} of claim {claim}"))
+    }
+
+    fn queue(&self, snapshot: &str, claim: &str, entries: &[String]) -> Result<RestoreQueue, Error> {
+        let top = find_top(&self.files, snapshot)?;
+        let top = top.ok_or_else(|| Error::new(format!("the repository has no snapshot {snapshot:?}")))?;
+        let blobs = Arc::new(ReloadingReader::new(&self.files));
+        let root = blobs.volume(top, claim)?;
+
+        let mut items = RestoreQueue {
+            blobs,
+            wanted: entries.iter().map(|entry| snapshot_path(entry).to_owned()).collect(),
+            reads_content: true,
+            levels: Vec::new(),
+            chunks: VecDeque::new(),
+            queue: VecDeque::new(),
+        };
+        items.enter(Vec::new(), root)?;
+        Ok(items)
+    }
+
     /// As [`Repository::restore_tree`], for those of these relative paths that the snapshot has, and their parents.
     pub fn restore_entries(
         &self,
@@ -52,15 +87,7 @@ impl Repository {
         progress: Arc<AtomicU64>,
     ) -> Result<(), Error> {
         let restore = || {
-            let top = find_top(&self.files, snapshot)?;
-            let top = top.ok_or_else(|| Error::new(format!("the repository has no snapshot {snapshot:?}")))?;
-            let blobs = Arc::new(ReloadingReader::new(&self.files));
-            let root = blobs.volume(top, claim)?;
-            let wanted = entries.iter().map(|entry| snapshot_path(entry).to_owned()).collect();
-            let mut items =
-                RestoreQueue { blobs, wanted, levels: Vec::new(), chunks: VecDeque::new(), queue: VecDeque::new() };
-            items.enter(Vec::new(), root)?;
-
+            let mut items = self.queue(snapshot, claim, entries)?;
             let mut builder = Builder::new(into)?;
             let mut zeros = HashMap::new();
             while let Some(entry) = items.next_entry()? {
@@ -86,6 +113,8 @@ struct RestoreQueue {
     blobs: Arc<ReloadingReader>,
     /// Only these paths are restored, with their parents and their content.
     wanted: Vec<PathBuf>,
+    /// Without it, the queue has no chunks.
+    reads_content: bool,
     /// The open directories, with their paths. The builder checks each path, and limits their depth.
     levels: Vec<(Vec<u8>, Nodes)>,
     /// The chunks of the last queued entry that are not queued yet.
@@ -98,7 +127,9 @@ impl RestoreQueue {
         if let Some(id) = node.subtree.filter(|_| node.kind == Type::Dir) {
             self.levels.push((path.clone(), self.blobs.nodes(id)?));
         }
-        self.chunks = node.content.take().unwrap_or_default().into();
+        if self.reads_content {
+            self.chunks = node.content.take().unwrap_or_default().into();
+        }
         self.queue.push_back(RestoreItem::Entry(node.into_entry(path)));
         Ok(())
     }

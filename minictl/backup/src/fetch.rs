@@ -91,7 +91,9 @@ fn is_complete(backup: &Manifest) -> bool {
 pub(crate) async fn run(options: &FetchArgs) -> Result<(), CliError> {
     output_file::refuse_special(&options.file)?;
 
-    options.source.refuse_namespace_backups().await?;
+    if let Some(found) = options.source.only_namespace_backups().await {
+        return Err(found.to_error(&options.source.destination_options()));
+    }
 
     let choice = BackupSelector::of(&options.backup, BackupSelector::NewestComplete);
     let backup = options.source.fetch(choice, &options.file).await?;
@@ -111,15 +113,11 @@ impl BackupSourceArgs {
         self.s3.clone().map(|bucket| S3Spec { region: self.region.clone(), host_style: self.host_style, ..bucket })
     }
 
-    /// If the password decrypts only namespace backups, fails with the commands that restore them. All other errors are
-    /// left to [`BackupSourceArgs::fetch`].
-    pub async fn refuse_namespace_backups(&self) -> Result<(), CliError> {
+    /// `Some` if the password decrypts only namespace backups. All errors are left to [`BackupSourceArgs::fetch`].
+    pub async fn only_namespace_backups(&self) -> Option<NamespaceBackups> {
         let source = self.clone();
-        match tokio::task::spawn_blocking(move || source.namespace_backups()).await {
-            Ok(Some(found)) => Err(found.to_error(&self.destination_options())),
-            Ok(None) => Ok(()),
-            Err(error) => std::panic::resume_unwind(error.into_panic()),
-        }
+        let found = tokio::task::spawn_blocking(move || source.namespace_backups()).await;
+        found.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
     }
 
     fn namespace_backups(&self) -> Option<NamespaceBackups> {
@@ -128,7 +126,7 @@ impl BackupSourceArgs {
     }
 
     /// The `backup destination` flags for the same location and password file.
-    fn destination_options(&self) -> String {
+    pub fn destination_options(&self) -> String {
         let location = if let Some(bucket) = self.bucket() {
             let url = format!("{}/{}/{}", bucket.endpoint, bucket.bucket, bucket.prefix);
             let style = if bucket.host_style { " --host-style" } else { "" };

@@ -20,7 +20,7 @@ mod destinations;
 pub mod fetch;
 pub mod location;
 mod maintenance;
-mod namespace_backups;
+pub mod namespace_backups;
 mod passwords;
 mod recover;
 pub mod repository;
@@ -98,11 +98,13 @@ pub struct DeleteArgs {
     repository: RepositoryArgs,
 }
 
-/// Runs a subcommand. `recover` runs `backup recover`, which administers this machine.
+/// Runs a subcommand. `recover` runs `backup recover`, which administers this machine. `recover_files` writes
+/// the files of a restored namespace's Compose project.
 pub async fn run(
     args: &ConnectionArgs,
     command: &BackupCommand,
     recover: impl AsyncFnOnce(&RecoverArgs) -> Result<(), CliError>,
+    recover_files: impl AsyncFn(&Connection, &str) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
     let connect = || connection::open(args);
     match command {
@@ -113,7 +115,7 @@ pub async fn run(
         BackupCommand::Resume(options) => suspend::resume(&connect()?, options).await,
         BackupCommand::Status(options) => status::run(&connect()?, options).await,
         BackupCommand::List(options) => list(&connect()?, options).await,
-        BackupCommand::Restore(options) => restore::run(&connect()?, options).await,
+        BackupCommand::Restore(options) => restore::run(&connect()?, options, recover_files).await,
         BackupCommand::Recover(options) => recover(options).await,
         BackupCommand::Verify(options) => maintenance::verify(&connect()?, options).await,
         BackupCommand::Delete(options) => delete(&connect()?, options).await,

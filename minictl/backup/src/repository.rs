@@ -12,7 +12,7 @@ use minipod_proto::v1::{BackupName, BackupSummary};
 use crate::view::scope_option;
 
 /// The destination to use if none is specified and there is not exactly one.
-const DEFAULT: &str = "default";
+pub(crate) const DEFAULT: &str = "default";
 pub(crate) const DEFINE: &str = "minictl backup destination default --directory NODE:/PATH";
 /// Keyword for the newest backup. Backup names end in a timestamp, so it cannot clash.
 pub const LATEST: &str = "latest";

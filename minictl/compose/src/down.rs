@@ -21,6 +21,7 @@ use minipod_proto::{Kind, templates};
 
 use self::stop::StopWave;
 use super::changes::is_workload;
+use super::data::saved_files;
 use super::docker_versions::{self, EngineArgs};
 use super::preview::Preview;
 use super::removal::{self, ServiceRemoval};
@@ -125,6 +126,11 @@ pub async fn run(connection: &Connection, project: &ComposeOptions, options: &Co
         let volumes = teardown.volumes_to_delete().await?;
         stored::remove(connection, &volumes, options.wait_timeout).await?;
         stored::remove(connection, &teardown.needless_schedules(&volumes).await?, options.wait_timeout).await?;
+
+        // Without the Compose files here, the saved ones may be the only copy.
+        if options.services.is_empty() && teardown.removal.staying.is_empty() && scope.has_files() {
+            saved_files::delete(connection, &namespace).await?;
+        }
     } else if options.services.is_empty() && problems.is_none() {
         report_kept_data(&scope);
     }

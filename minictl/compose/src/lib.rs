@@ -65,6 +65,7 @@ use minictl_core::connection::{self, ConnectionArgs};
 use minictl_core::error::CliError;
 
 use self::daily::{build, exec, lifecycle, logs, ls, ps};
+pub use self::data::recover_project_files;
 pub use self::docker_versions::check_export;
 
 /// The arguments of `minictl compose`.

@@ -118,9 +118,16 @@ impl LocalFiles for ThisMachine {
 
 /// Reads a project, and prints the warnings about its files.
 pub fn load(options: &ComposeOptions) -> Result<ComposeProject, CliError> {
-    let project = minipod_compose_file::load_project(options, &ThisMachine).map_err(invalid_project_error)?;
+    Ok(load_with_files(options)?.0)
+}
+
+/// As [`load`]. Also returns the content of each file that it has read.
+pub fn load_with_files(options: &ComposeOptions) -> Result<(ComposeProject, BTreeMap<PathBuf, Vec<u8>>), CliError> {
+    let inputs = CachedInputs::default();
+    let project = minipod_compose_file::load_project(options, &inputs).map_err(invalid_project_error)?;
+
     project.warnings.iter().for_each(|warning| print_warning!("{warning}"));
-    Ok(project)
+    Ok((project, inputs.files.into_inner()))
 }
 
 /// Reads a project, and translates it into its [`outline`].

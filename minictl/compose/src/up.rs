@@ -20,7 +20,7 @@ use minictl_core::args::{JsonArgs, duration_or_unlimited};
 use minictl_core::connection::Connection;
 use minictl_core::console::PROGRESS_ON_STDERR;
 use minictl_core::error::CliError;
-use minipod_compose::ComposePlan;
+use minipod_compose::{ComposePlan, object_name};
 use minipod_compose_file::{ComposeOptions, ComposeProject};
 use minipod_proto::v1::Object;
 
@@ -29,6 +29,7 @@ use super::changes::ServiceSelection;
 use super::context::UpContext;
 use super::daily::UpScaleArgs;
 use super::data::DataArgs;
+use super::data::saved_files::{self, SavedFiles};
 use super::docker_data::DockerDataArgs;
 use super::images::ImageArgs;
 use super::notes::{self, NoteArgs};
@@ -100,8 +101,17 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
         return Err(CliError::usage("`up` has JSON output only for a dry run", "add --dry-run, or omit -o"));
     }
 
-    let project = project::load(&ComposeOptions { services: options.services.clone(), ..project })?;
-    run_project(connection, project, options).await
+    let project_options = ComposeOptions { services: options.services.clone(), ..project };
+    let (project, read) = project::load_with_files(&project_options)?;
+    let files = SavedFiles::of(&project, &project_options, read);
+    run_project(connection, project, options).await?;
+
+    if let Some(files) = files
+        && !options.dry_run
+    {
+        saved_files::save(connection, &object_name(&files.project), &files).await;
+    }
+    Ok(())
 }
 
 /// Brings up the selected services of a project that is loaded already.

@@ -343,7 +343,10 @@ async fn run(cli: Cli, called: Option<&OsString>, machine: &dyn Machine) -> Resu
         Command::Compose(options) => minictl_compose::run(args, options).await,
         Command::Config(command) => config::run(args, command),
         Command::Backup(command) => {
-            minictl_backup::run(args, command, async |options| machine.recover(options).await).await
+            let recover_files = async |connection: &connection::Connection, namespace: &str| {
+                minictl_compose::recover_project_files(connection, namespace, None).await
+            };
+            minictl_backup::run(args, command, async |options| machine.recover(options).await, recover_files).await
         }
         Command::Store(command) => store::run(args, command, |options| machine.restore_store(options)).await,
         Command::Version(options) => version::run(args, options).await,

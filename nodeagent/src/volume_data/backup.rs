@@ -62,7 +62,7 @@ fn backup_error_status(error: minipod_backup::Error) -> Status {
     if error.is_about_volume() { Status::failed_precondition(crate::report::chain(&error)) } else { failed(error) }
 }
 
-fn open(input: Reader, output: Output, password: &Password) -> Result<Repository, Status> {
+pub(super) fn open(input: Reader, output: Output, password: &Password) -> Result<Repository, Status> {
     let opened = Repository::open(minipod_backup::remote(input, output), &password.0).map_err(failed)?;
     opened.ok_or_else(|| Status::not_found("the destination has no repository for this namespace"))
 }
@@ -88,7 +88,6 @@ impl BackupJob<'_> {
             let existing = ExistingPaths::find(self.claim_copies, &source.claim, wanted)?;
             let mut tree = self.tree(source, PathBuf::from(&wanted.root), existing.sync()?, &stop);
             tree.entries = Some(existing.paths.entries.clone());
-            tree.exclude.push(RESTORE_DIRECTORY.to_owned());
             prepared.push(pre_copy(&repository, source, &tree, &progress)?);
             saved_paths.push(Some(existing.paths));
         }
@@ -136,6 +135,9 @@ impl BackupJob<'_> {
 
     fn tree(&self, source: &BackupSource, root: PathBuf, sync: SyncPoint, stop: &Arc<AtomicBool>) -> SourceVolume {
         let claim = source.claim.name.clone();
+        let mut exclude = source.exclude.clone();
+        exclude.push(RESTORE_DIRECTORY.to_owned());
+
         SourceVolume {
             root,
             entries: None,
@@ -144,7 +146,7 @@ impl BackupJob<'_> {
             host: self.node.to_owned(),
             scratch: self.claim_copies.writable_directory(),
             sync,
-            exclude: source.exclude.clone(),
+            exclude,
             stop: stop.clone(),
         }
     }

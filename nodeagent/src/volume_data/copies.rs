@@ -62,10 +62,15 @@ impl ClaimCopies {
         Ok(self.claims().join(name.ok_or_else(|| Status::invalid_argument(format!("{copy:?} names no PVC")))?))
     }
 
-    /// Like [`ClaimCopies::directory`], for a copy that must exist.
+    /// Like [`ClaimCopies::directory`], for the PVC's present copy, which must exist. It completes an interrupted restore
+    /// of one path, so that no backup or move sees half of it.
     pub fn existing(&self, copy: &CopyName) -> Result<PathBuf, Status> {
         let dir = self.directory(copy)?;
         if dir.is_dir() || is_failed_volume(&dir) {
+            let journals = self.journals(copy)?;
+            if journals.exist() && !self.has_failed_disk() {
+                journals.finish(copy.epoch).map_err(failed)?;
+            }
             Ok(dir)
         } else {
             Err(Status::not_found(format!("{} does not exist", dir.display())))

@@ -124,9 +124,7 @@ pub(super) struct HostRestore<'a> {
 impl HostRestore<'_> {
     /// Writes the backup's content beside the paths. `output` gets a report of any corruption.
     pub fn stage(&self, repository: &Repository, progress: &Arc<AtomicU64>, output: &Output) -> Result<(), Status> {
-        check(self.claim_copies, self.paths)?;
-        let disks = HostDisks(self.claim_copies.paths.host_disks());
-        self.paths.absolute().iter().try_for_each(|path| disks.check_for_restore(Path::new(path))).map_err(refused)?;
+        check_for_restore(self.claim_copies, self.paths)?;
 
         let journals = self.claim_copies.journals(self.claim)?;
         journals.discard(JournalName::Partial);
@@ -137,7 +135,7 @@ impl HostRestore<'_> {
 
         let mut journal = Journal::plan(&paths, &new_id()).map_err(refused)?;
         journal.untouched = untouched;
-        self.check_space(&journal)?;
+        check_space(&journal, &self.paths.root, self.needed_bytes)?;
         journals.write(JournalName::Partial, &journal).map_err(failed)?;
 
         for (base, entries) in journal.entries_by_base() {
@@ -159,22 +157,6 @@ impl HostRestore<'_> {
             return Err(Status::failed_precondition(format!("the backup has none of these paths: {listed}")));
         }
         journals.write(JournalName::Partial, &journal).map_err(failed)
-    }
-
-    fn check_space(&self, journal: &Journal) -> Result<(), Status> {
-        let nearest = |base: &Path| base.ancestors().find_map(FileSystem::of);
-        let file_systems = journal.entries_by_base().into_keys().filter_map(nearest);
-        let free_bytes: u64 = file_systems.map(|found| found.available_bytes).sum();
-
-        if free_bytes < self.needed_bytes {
-            return Err(Status::failed_precondition(format!(
-                "the restore needs {} MiB beside the present content of {}, but only {} MiB are free",
-                self.needed_bytes.div_ceil(1 << 20),
-                self.paths.root,
-                free_bytes >> 20
-            )));
-        }
-        Ok(())
     }
 
     /// Creates the PVC's empty directory of this epoch, and ties the staged content to it.
@@ -216,8 +198,32 @@ pub(super) fn finish(claim_copies: &ClaimCopies, claim: &CopyName) -> Result<Rep
     Ok(Report::Replaced { paths, kept_in, untouched: journal.map(|journal| journal.untouched).unwrap_or_default() })
 }
 
+/// Fails unless the staged content of a journal fits beside the present content.
+pub(super) fn check_space(journal: &Journal, what: &str, needed_bytes: u64) -> Result<(), Status> {
+    let nearest = |base: &Path| base.ancestors().find_map(FileSystem::of);
+    let file_systems = journal.entries_by_base().into_keys().filter_map(nearest);
+    let free_bytes: u64 = file_systems.map(|found| found.available_bytes).sum();
+
+    if free_bytes < needed_bytes {
+        return Err(Status::failed_precondition(format!(
+            "the restore needs {} MiB beside the present content of {what}, but only {} MiB are free",
+            needed_bytes.div_ceil(1 << 20),
+            free_bytes >> 20
+        )));
+    }
+    Ok(())
+}
+
+/// As [`check`]. It also fails if a disk of the paths is not mounted.
+pub(super) fn check_for_restore(claim_copies: &ClaimCopies, paths: &HostPaths) -> Result<(), Status> {
+    check(claim_copies, paths)?;
+
+    let disks = HostDisks(claim_copies.paths.host_disks());
+    paths.absolute().iter().try_for_each(|path| disks.check_for_restore(Path::new(path))).map_err(refused)
+}
+
 /// The agent's own volumes belong to other tenants, and a restore would move them aside.
-fn check(claim_copies: &ClaimCopies, paths: &HostPaths) -> Result<(), Status> {
+pub(super) fn check(claim_copies: &ClaimCopies, paths: &HostPaths) -> Result<(), Status> {
     paths.validate().map_err(|problem| Status::invalid_argument(problem.to_string()))?;
 
     let own = claim_copies.claims();
@@ -230,6 +236,6 @@ fn check(claim_copies: &ClaimCopies, paths: &HostPaths) -> Result<(), Status> {
     }
 }
 
-fn open(path: &Path) -> Result<Option<OwnedFd>, Status> {
+pub(super) fn open(path: &Path) -> Result<Option<OwnedFd>, Status> {
     open_without_links(path).map_err(file_error("open", path)).map_err(refused)
 }

@@ -22,6 +22,8 @@
 //! | `backup.rs` | backs up and restores |
 //! | `file_system.rs` | identifies the file system of a backup destination |
 //! | `host_paths.rs` | finds, measures and restores the host paths that a PVC stands for |
+//! | `part.rs` | restores one file or directory |
+//! | `path_move.rs` | copies the host paths of an app that moves |
 
 mod backup;
 pub mod channel;
@@ -34,6 +36,8 @@ mod health;
 mod host_paths;
 mod idle;
 mod import_export;
+mod part;
+mod path_move;
 mod pause;
 mod standby;
 #[cfg(test)]
@@ -287,6 +291,12 @@ impl ClaimData {
             HostPathWork::Undo { claim, next_epoch } => {
                 self.with_lock(&claim, || host_paths::undo(claim_copies, &claim, next_epoch))
             }
+            HostPathWork::Move { claim, step } => self.perform_path_move(&claim, step, link),
+            HostPathWork::RestorePart(request) => self.with_partial_lock(&request.claim, || {
+                self.check_not_deleted(&request.claim)?;
+                part::restore(claim_copies, &request, link)
+            }),
+            HostPathWork::UndoPart { claim, by } => self.with_lock(&claim, || part::undo(claim_copies, &claim, by)),
             HostPathWork::Finish { claim } => link.report(&host_paths::finish(claim_copies, &claim)?),
         }
     }

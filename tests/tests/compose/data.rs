@@ -185,6 +185,21 @@ async fn up_keeps_the_only_copy_of_a_mounted_file_and_recover_writes_it_back() {
     project.compose(".", "up");
     assert_eq!(shell.output_of(state), before);
 
+    // An edit that changes no service is saved once, and another directory gets the whole project.
+    let version = "minictl get secret minipod.compose-files -n shop -o 'jsonpath={.metadata.resourceVersion}'";
+    shell.output_of("echo WORD=sesame >.env; chown 70:71 .env; mkdir empty");
+    project.compose(".", "up");
+    let saved = shell.output_of(version);
+    project.compose(".", "up");
+    assert_eq!([shell.output_of(version), shell.output_of(state)], [saved, before]);
+
+    project.compose("empty", "-p shop data recover");
+    let same = "cmp compose.yaml empty/compose.yaml && diff -r conf empty/conf && stat -c %u:%g:%a empty/.env";
+    assert_eq!(shell.output_of(same), "70:71:600\n");
+
+    project.compose(".", "down --volumes");
+    shell.run(version).expect_err("the variables go with the data");
+
     cluster.local.stop().expect("taken down");
 }
 

@@ -123,5 +123,6 @@ fn recover_on_a_new_machine(shell: &Shell, section: &'static str) {
     }
     assert_eq!(promises, 3);
 
+    machine.run("cd visits; minictl compose up --dry-run");
     machine.run("minictl get clusterbackupplan nightly; minictl backup create --cluster");
 }

@@ -108,3 +108,54 @@ fn run_schedule(machine: &Machine, phase: &str, field: &str) -> String {
     ));
     name.trim().to_owned()
 }
+
+const PROJECT: &str = r#"services:
+  app:
+    image: minipod.local/busybox
+    command: [sh, -c, "trap exit TERM; sleep 1d & wait"]
+    environment: [WORD]
+    deploy: {update_config: {monitor: 1s}}
+    volumes: ["./data:/data"]
+    secrets: [key]
+secrets: {key: {file: key}}
+x-minipod:
+  backup: {destination: nas, schedule: "0 3 1 1 *"}
+"#;
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn one_command_recovers_a_compose_project_from_its_own_backups() {
+        let downloads = unpacked::downloads();
+        let network = Network::new(downloads.path());
+        let old = installed(&network, "old", 1);
+        old.run(&format!("minictl init; {LOAD}; mkdir -p /mnt/old /srv/shop/data"));
+        old.write("/srv/shop/compose.yaml", PROJECT);
+        old.run(
+            "minictl backup destination nas --directory old:/mnt/old; minictl backup password --cluster >password.txt
+             cd /srv/shop; echo WORD=one >.env; echo sesame >key; echo rows >data/rows
+             minictl compose up; minictl backup create -n shop; systemctl stop minipod-apiserver",
+        );
+
+        let new = installed(&network, "new", 2);
+        for path in ["/mnt/backups", "/root/password.txt"] {
+            fs::rename(old.path(&path.replace("backups", "old")), new.path(path)).expect("moved");
+        }
+        drop(old);
+
+        let recover = "minictl backup recover --directory /mnt/backups --yes --password-file";
+        new.try_run(&format!("echo wrong >wrong.txt; {recover} wrong.txt")).expect_err("a wrong password");
+        new.run("test ! -e /var/lib/minipod/store/pki && test ! -e /srv/shop");
+
+        // Only a cluster backup has loaded images.
+        let failure = new.try_run(&format!("{recover} password.txt --timeout 30s")).expect_err("an image is missing");
+        assert!(failure.contains("the project is in /srv/shop"), "{failure}");
+        new.run(&format!("{LOAD}; {recover} password.txt; minictl backup create --to nas -n shop"));
+
+        let edit = "cd /srv/shop; sed -i s/one/two/ .env; minictl compose up >&2";
+        let seen = new
+            .run(&format!("{edit}; minictl compose exec -T app sh -c 'echo $WORD; cat /data/rows /run/secrets/key'"));
+        assert_eq!(seen, "two\nrows\nsesame\n");
+    }
+}

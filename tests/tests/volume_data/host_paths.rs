@@ -117,6 +117,7 @@ async fn host_paths_are_saved_and_restored_and_their_former_content_is_kept() {
     project.write("second").await;
     a_test_restore_uses_a_copy(&project).await;
     a_restore_keeps_the_former_content(&project).await;
+    one_path_is_restored_alone(&project).await;
     the_permission_is_checked_each_time(&project);
     a_link_costs_only_the_host_paths(&project);
     the_paths_outlive_their_claim_and_come_back_with_it(&project).await;
@@ -167,6 +168,37 @@ async fn a_restore_keeps_the_former_content(project: &Project<'_>) {
     assert_eq!(project.notes().await, "second second second");
 }
 
+/// The backup has the note `first`, and the app has `second`.
+async fn one_path_is_restored_alone(project: &Project<'_>) {
+    let user = &project.user;
+    let data = project.root.join("var/data");
+    user.refused("backup restore latest --claim db --path absent --overwrite", "the backup has no absent");
+    user.refused("backup restore latest --claim db --path . --overwrite", "for the whole PVC, omit --path");
+    user.refused("backup restore latest --claim paths --path media", "want one of these");
+
+    let said = project.says(&format!("backup restore latest --path {}", data.display()));
+    let beside = said.split_whitespace().find(|word| word.contains("/var/data.")).expect(&said);
+    assert_eq!(project.read(Path::new(beside).join("note")), "first");
+    assert_eq!(project.notes().await, "second second second");
+
+    project.app.shell(project.cluster, "mv /db/note /db/other").await;
+    project.says("backup restore latest --claim db --path note");
+    assert_eq!(
+        project.app.shell(project.cluster, "echo $(cat /db/note /db/other; ls -A /db)").await,
+        "first second note other"
+    );
+
+    project.write("second").await;
+    project.says("backup restore latest --claim db --path note --overwrite");
+    assert_eq!(
+        project.app.shell(project.cluster, "echo $(cat /data/note /db/note /db/other)").await,
+        "second first second"
+    );
+
+    project.says("volume undo db");
+    assert_eq!(project.notes().await, "second second second");
+}
+
 fn the_permission_is_checked_each_time(project: &Project<'_>) {
     let user = &project.user;
     let with_secret = format!("apply -f - <<'END'\n{}\nEND", paths_claim(&project.root, r#""var/data","secret""#));
@@ -174,7 +206,12 @@ fn the_permission_is_checked_each_time(project: &Project<'_>) {
     user.refused(&with_secret, "that path is off limits");
 
     user.ok("label namespace shop pod-security.kubernetes.io/enforce=baseline");
-    for line in ["backup create", "backup restore latest --claim paths --overwrite", "volume undo paths"] {
+    for line in [
+        "backup create",
+        "backup restore latest --claim paths --overwrite",
+        "backup restore latest --claim paths --path app.conf",
+        "volume undo paths",
+    ] {
         user.refused(line, "forbids hostPath volumes");
     }
     user.ok("label namespace shop pod-security.kubernetes.io/enforce-");

@@ -74,6 +74,7 @@ const LONG: &[(&str, &str)] = &[
     ("apiserver/problems/alerts", "alertmanager::"),
     ("tests", "blocked_pods::"),
     ("tests", "broken_links::long::"),
+    ("tests", "volume_data::app_moves::long::"),
     ("tests", "volume_data::damaged_disks::long::"),
     ("tests", "volume_data::failed_disk::long_"),
     ("tests", "volume_data::idle_standby::a_long_idle"),
@@ -94,6 +95,7 @@ const LONG: &[(&str, &str)] = &[
     ("tests install", "changes::"),
     ("tests install", "debian_13::"),
     ("tests install", "laptop::"),
+    ("tests install", "recovery::long::"),
     ("tests install", "troubles::three_api_servers"),
     ("tests install", "upgrades::"),
 ];

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use minipod_proto::{data_kinds::RestoreSpec, names::dns_subdomain, problem::Problem};
+use minipod_proto::{data_kinds::RestoreSpec, host_paths, names::dns_subdomain, problem::Problem};
 
 use super::{fixed_spec_problems, optional_name, optional_namespace, set_author};
 use crate::{KindProperties, MetadataField, ObjectDraft, WriteContext, storage::name, strategy::Strategy};
@@ -34,13 +34,15 @@ fn problems(spec: &RestoreSpec) -> Vec<Problem> {
     let mut found = Vec::new();
     let source = [("spec.destination", &spec.destination), ("spec.backup", &spec.backup)];
     if spec.undo {
-        let unused = source.into_iter().chain([("spec.fromNamespace", &spec.from_namespace)]);
+        let unused =
+            source.into_iter().chain([("spec.fromNamespace", &spec.from_namespace), ("spec.path", &spec.path)]);
         for (path, value) in unused.filter(|(_, value)| !value.is_empty()) {
             found.push(Problem::invalid(path, value, "want none beside undo, which reads no backup"));
         }
     } else {
         found.extend(source.into_iter().filter_map(|(path, value)| name(path, value, dns_subdomain)));
         found.extend(optional_namespace("spec.fromNamespace", &spec.from_namespace));
+        found.extend(path_problem(spec));
     }
 
     found.extend(optional_name("spec.node", &spec.node));
@@ -57,4 +59,18 @@ fn problems(spec: &RestoreSpec) -> Vec<Problem> {
     }
 
     found
+}
+
+fn path_problem(spec: &RestoreSpec) -> Option<Problem> {
+    let wanted = if spec.path.is_empty() {
+        return None;
+    } else if !host_paths::is_plain(spec.path.strip_prefix('/').unwrap_or(&spec.path)) {
+        "want a path such as photos/2024, without \".\", \"..\" or a trailing slash"
+    } else if spec.claims.len() > 1 || !spec.node.is_empty() {
+        "want only one PVC beside it, and no node"
+    } else {
+        return None;
+    };
+
+    Some(Problem::invalid("spec.path", &spec.path, wanted))
 }

@@ -68,6 +68,18 @@ impl ImageSources {
         self.cluster_images.iter().flat_map(|image| image.named_by(reference)).collect()
     }
 
+    /// Whether a node has a pod's version of this image, which may be pinned to a digest. A running pod counts, because
+    /// a node with many images lists only some of them.
+    fn was_pulled(&self, app: &App, reference: &str) -> bool {
+        app.pods().any(|pod| {
+            let mut used = images::of_spec(pod.spec()).map(|(image, _policy)| image);
+            used.any(|image| {
+                let is_same = image == reference || minipod_proto::image_pins::without_digest(image) == reference;
+                is_same && (pod.phase() == Phase::Running || self.present.contains(&images::key(image)))
+            })
+        })
+    }
+
     /// An image that the cluster does not replicate.
     fn assess_unmanaged(&self, context: &Context<'_>, app: &App, reference: &str) -> Part {
         let mut part = Part::new(recovery_part::Kind::Image, reference, None);
@@ -82,7 +94,7 @@ impl ImageSources {
             let cause =
                 format!("image {reference} comes from a registry on its own node; protect that registry's data");
             part.gaps.push(Gap::new(Effect::Unknown, GapReason::ImageSourceUnknown, cause, Vec::new()));
-        } else if self.present.contains(&key) || is_running(app, reference) {
+        } else if self.present.contains(&key) || self.was_pulled(app, reference) {
             part.copies.push(copy_at(recovery_copy::Kind::Registry, registry));
         } else {
             let cause = format!("no node has image {reference}, so nothing shows that its registry has it");
@@ -145,13 +157,6 @@ fn node_local_gap(context: &Context<'_>, app: &App, reference: &str) -> Gap {
     let cause = format!("image {reference} exists only on nodes, so cluster backups lack it");
     let gap = Gap::new(Effect::Loss, GapReason::ImageOnlyOnNodes, cause, commands);
     Gap { is_unexpected: !context.destinations.is_empty(), ..gap }.despite(context.plan_that_ran(&need))
-}
-
-/// A node with many images lists only some of them.
-fn is_running(app: &App, reference: &str) -> bool {
-    let running = app.pods().filter(|pod| pod.phase() == Phase::Running);
-
-    running.flat_map(|pod| images::of_spec(pod.spec())).any(|(image, _policy)| image == reference)
 }
 
 /// As in Docker, the first component of a name is a registry if it looks like a host.

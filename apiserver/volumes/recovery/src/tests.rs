@@ -442,6 +442,31 @@ fn an_image_needs_a_source() {
 }
 
 #[test]
+fn a_pinned_version_shows_the_source_of_its_tag() {
+    let mut world = World::new();
+    world.deployment("redis:7", "emptyDir: {}").with_node_image(&["docker.io/library/redis@sha256:2"]);
+    world.has_gaps(&["Image Unknown ImageSourceUnknown"]);
+
+    let mut pod = World::parse(Kind::Pod, "web-1", &format!("spec: {}", pod_spec("redis:7@sha256:2", "emptyDir: {}")));
+    let owner = minipod_proto::v1::OwnerReference {
+        kind: "Deployment".into(),
+        name: "web".into(),
+        uid: "web".into(),
+        controller: Some(true),
+        ..Default::default()
+    };
+    let mut deployment = World::parse(
+        Kind::Deployment,
+        "web",
+        &format!("spec: {{template: {{spec: {}}}}}", pod_spec("redis:7", "emptyDir: {}")),
+    );
+    deployment.meta_mut().expect("metadata").uid = "web".into();
+    world.put(deployment);
+    pod.meta_mut().expect("metadata").owner_references.push(owner);
+    world.put(pod).has_gaps(&[]);
+}
+
+#[test]
 fn a_host_path_needs_a_claim_that_stands_for_it() {
     let mut world = World::new();
     world.deployment("web:1", "hostPath: {path: /etc/localtime}").has_gaps(&[]);

@@ -49,18 +49,21 @@ pub async fn undo(cluster: &Cluster, claim: &RecordedClaim, node: &str, next_epo
     Ok(())
 }
 
-/// Waits until the paths have the content of a committed restore. Returns a sentence for each PVC with such paths.
-pub async fn finish(cluster: &Cluster, status: &ChangeStatus) -> JobResult<Vec<String>> {
+/// Waits until the paths have the content of a committed restore or app move. Returns a sentence for each PVC with such
+/// paths. In a move, any PVC may have the journal.
+pub async fn finish(cluster: &Cluster, status: &ChangeStatus, is_app_move: bool) -> JobResult<Vec<String>> {
     let mut sentences = Vec::new();
     for name in status.get().claims {
         let Some(stored) = cluster.stored_claim(&status.meta.namespace, &name) else { continue };
         let claim = RecordedClaim::read(&stored)?;
-        if claim.record().host_paths.is_none() {
+        let has_part = claim.record().path_for_undo().is_some() && claim.record().restored_by == status.meta.uid;
+        if claim.record().host_paths.is_none() && !is_app_move && !has_part {
             continue;
         }
 
         let Some(sentence) = finish_claim(cluster, status, &claim).await? else { continue };
-        cluster.normal(Kind::PersistentVolumeClaim, claim.meta(), "HostPathsRestored", sentence.clone());
+        let reason = if is_app_move { "HostPathsMoved" } else { "HostPathsRestored" };
+        cluster.normal(Kind::PersistentVolumeClaim, claim.meta(), reason, sentence.clone());
         sentences.push(sentence);
     }
 
@@ -75,6 +78,12 @@ async fn finish_claim(cluster: &Cluster, status: &ChangeStatus, claim: &Recorded
         }
 
         match ask(cluster, node, HostPathWork::Finish { claim: claim.copy_name() }).await {
+            Ok(Some(Report::Replaced { paths, .. })) if status.kind == Kind::VolumeMove => {
+                let from = status.get().from_node;
+                let sentence =
+                    format!("copied {}; node {from} keeps its files until you delete them", paths.join(", "));
+                return Ok((!paths.is_empty()).then_some(sentence));
+            }
             Ok(Some(Report::Replaced { paths, kept_in, untouched })) => {
                 return Ok(describe(&paths, &kept_in, &untouched));
             }

@@ -12,9 +12,11 @@
 //! | file | purpose |
 //! |---|---|
 //! | `begin.rs`, `restore.rs` | validate the request, and open the source |
+//! | `part.rs` | the same for a restore of one file or directory, after which the PVC keeps its directory |
 //! | `node_selection.rs`, `images.rs` | select the node, and pull the images there |
 //! | `source.rs` | fills the new directories from a node, a standby copy, a backup or a replaced copy |
 //! | `host_paths.rs` | checks and completes the restore of host paths |
+//! | `app_paths.rs` | copies the host paths of a whole app that moves |
 //! | `verify.rs` | verifies a standby copy (a replica on a second node) before it replaces good data |
 //! | `repair.rs` | does the same outside a change, for a copy that is known to be damaged |
 //! | `switch.rs` | the cutover, from the lock to the commit |
@@ -22,10 +24,12 @@
 //! | `placement.rs` | warns if the data ends up on the same node as its backups |
 //! | `status.rs` | reports progress |
 
+mod app_paths;
 mod begin;
 mod host_paths;
 mod images;
 mod node_selection;
+mod part;
 mod placement;
 mod repair;
 mod restore;
@@ -220,7 +224,7 @@ async fn after_commit(
     status: &ChangeStatus,
     stopped: Option<switch::SwitchOutcome>,
 ) -> JobResult<String> {
-    let mut sentences = host_paths::finish(cluster, status).await?;
+    let mut sentences = host_paths::finish(cluster, status, request.is_app_move()).await?;
 
     let first = cluster.claim(&status.meta.namespace, request.first_claim())?;
     sentences.insert(0, until_started(cluster, &first, stopped, status).await);

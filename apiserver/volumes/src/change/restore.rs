@@ -39,7 +39,10 @@ impl ChangePlanner<'_> {
         let ChangePlanner { cluster, status, .. } = self;
         status.change(|progress| progress.newer_standby = None);
         let has_data = |claim: &&RecordedClaim| !claim.record().awaits_restore && !claim.is_lost();
-        if let Some(used) = self.group.claims.iter().find(has_data).filter(|_| !spec.overwrite) {
+        if let Some(used) = self.group.claims.iter().find(has_data)
+            && !spec.overwrite
+            && spec.path.is_empty()
+        {
             let advice = "restore into a new PVC, or say overwrite to replace its data";
             return Err(JobError::fail(format!("persistentvolumeclaim {:?} exists: {advice}", used.name())));
         }
@@ -61,6 +64,11 @@ impl ChangePlanner<'_> {
         let mut saved = Vec::new();
         for (wanted, copy) in spec.claims.iter().zip(self.copies()) {
             saved.push(saved_copy(&backups, backup, wanted.source(), &copy)?);
+        }
+        if let [saved] = &saved[..]
+            && !spec.path.is_empty()
+        {
+            return Box::pin(self.restore_part(spec, saved, destination, slot)).await;
         }
         if !spec.overwrite {
             self.check_standby_is_older(&saved).await?;
@@ -102,6 +110,11 @@ impl ChangePlanner<'_> {
     }
 
     pub async fn undo(self, spec: &RestoreSpec) -> JobResult<BeginOutcome> {
+        let part = self.group.claims.iter().find_map(|claim| claim.record().path_for_undo());
+        if let Some(entry) = part.map(str::to_owned) {
+            return Box::pin(self.undo_part(entry)).await;
+        }
+
         let cluster = self.cluster;
         let target = node_for_undo(&self.group.claims)?;
         let refusal = |why: String| JobError::fail(format!("the replaced data is on node {target}, but {why}"));

@@ -21,7 +21,7 @@ use minipod_proto::{
     volume_work::{HostPathWork, Order, Report, Work},
 };
 
-use super::host_paths;
+use super::{app_paths::MovingPaths, host_paths};
 use crate::{
     Cluster, RecordedClaim,
     backup::destination::DestinationClient,
@@ -54,6 +54,11 @@ pub enum Source {
     Backup(FromBackup),
     /// The copies that the last restore has replaced.
     Replaced,
+    /// The one path that the last restore has replaced. `by` is the uid of the undo.
+    ReplacedPart {
+        entry: String,
+        by: String,
+    },
 }
 
 pub struct FromNode {
@@ -62,16 +67,20 @@ pub struct FromNode {
     /// Those PVCs: the ones with a standby copy, unless their disk has failed.
     disks: ClaimGroup,
     disk_progress: Arc<AtomicU64>,
+    /// `Some` if a whole app moves.
+    paths: Option<MovingPaths>,
 }
 
 pub struct FromBackup {
     restores: Vec<NodeTask>,
     /// Keeps the repository connection open; `None` once the data is restored.
     destination: Option<Box<DestinationClient>>,
+    /// See [`Source::part`].
+    part: Option<String>,
 }
 
-/// The sending and receiving tasks that copy a PVC file by file.
-struct Pipe {
+/// The sending and receiving tasks that copy a PVC or a host path file by file.
+pub struct Pipe {
     sender: NodeTask,
     receiver: NodeTask,
     /// `Some` if the sender cannot read the writes after this time.
@@ -79,6 +88,11 @@ struct Pipe {
 }
 
 impl Pipe {
+    pub fn between(mut sender: NodeTask, mut receiver: NodeTask) -> Pipe {
+        sender.connect(&mut receiver);
+        Pipe { sender, receiver, complete_until_ms: None }
+    }
+
     async fn open(cluster: &Cluster, claim: &RecordedClaim, target: &str) -> JobResult<Pipe> {
         let from = claim.node().unwrap_or_default();
         let copy = claim.copy_name();
@@ -88,20 +102,19 @@ impl Pipe {
             Work::Receive { claim: copy.clone() }
         };
 
-        let mut receiver = NodeTask::start(&cluster.tunnels, target, &receive).await?;
-        let mut sender = NodeTask::start(&cluster.tunnels, from, &Work::Send { claim: copy }).await?;
-        sender.connect(&mut receiver);
+        let receiver = NodeTask::start(&cluster.tunnels, target, &receive).await?;
+        let sender = NodeTask::start(&cluster.tunnels, from, &Work::Send { claim: copy }).await?;
+        let mut pipe = Pipe::between(sender, receiver);
 
         // The sender of a btrfs volume first reports how much of it is readable. That includes its last snapshot.
-        let mut complete_until_ms = None;
         if has_standby(claim)
-            && let Some(Report::OlderData { time_ms }) = sender.next().await?
+            && let Some(Report::OlderData { time_ms }) = pipe.sender.next().await?
         {
             let copied_ms = claim.record().standby.as_ref().map_or(0, |copy| copy.time_ms());
-            complete_until_ms = Some(time_ms.max(copied_ms).min(cluster.now_ms()));
+            pipe.complete_until_ms = Some(time_ms.max(copied_ms).min(cluster.now_ms()));
         }
 
-        Ok(Pipe { sender, receiver, complete_until_ms })
+        Ok(pipe)
     }
 
     /// Runs one copy pass while the pods may still be running.
@@ -115,7 +128,7 @@ impl Pipe {
         }
     }
 
-    async fn complete(&mut self, epoch: u64) -> JobResult<String> {
+    pub async fn complete(&mut self, epoch: u64) -> JobResult<String> {
         self.receiver.order(Order::Seal { epoch }).await;
         self.sender.order(Order::Pass { is_last: true }).await;
         Ok(tokio::try_join!(self.receiver.sealed(), self.sender.passed())?.0)
@@ -123,7 +136,16 @@ impl Pipe {
 }
 
 impl Source {
-    pub async fn from_node(cluster: &Cluster, group: &ClaimGroup, target: &str) -> JobResult<Source> {
+    pub async fn from_node(
+        cluster: &Cluster,
+        group: &ClaimGroup,
+        target: &str,
+        mut paths: Option<MovingPaths>,
+    ) -> JobResult<Source> {
+        if let Some(paths) = &mut paths {
+            paths.open(cluster, group).await?;
+        }
+
         let from = group.claims.first().and_then(|claim| claim.node()).unwrap_or_default();
         let node = cluster.node_state(from).node.unwrap_or_default();
 
@@ -138,7 +160,7 @@ impl Source {
             }
         }
 
-        Ok(Source::Node(Box::new(FromNode { pipes, disks, disk_progress: Arc::default() })))
+        Ok(Source::Node(Box::new(FromNode { pipes, disks, disk_progress: Arc::default(), paths })))
     }
 
     /// `namespace` is the backup's namespace. `paths` has the host paths to restore for each PVC.
@@ -179,7 +201,25 @@ impl Source {
             restores.push(agent);
         }
 
-        Ok(Source::Backup(FromBackup { restores, destination: Some(Box::new(destination)) }))
+        Ok(Source::Backup(FromBackup { restores, destination: Some(Box::new(destination)), part: None }))
+    }
+
+    /// `agent` stages `entry`.
+    pub fn part_of_backup(agent: NodeTask, destination: DestinationClient, entry: String) -> Source {
+        Source::Backup(FromBackup {
+            restores: vec![agent],
+            destination: Some(Box::new(destination)),
+            part: Some(entry),
+        })
+    }
+
+    /// The only path that changes. The PVC then keeps its directory.
+    pub fn part(&self) -> Option<&str> {
+        match self {
+            Source::Backup(from) => from.part.as_deref(),
+            Source::ReplacedPart { entry, .. } => Some(entry),
+            _ => None,
+        }
     }
 
     /// The progress counters, in bytes.
@@ -187,11 +227,18 @@ impl Source {
         let of = |agent: &NodeTask| Arc::clone(&agent.progress);
         match self {
             Source::Node(from) => {
-                from.pipes.iter().flatten().map(|it| of(&it.sender)).chain([Arc::clone(&from.disk_progress)]).collect()
+                let pipes = from.pipes.iter().flatten().chain(from.paths.iter().flat_map(|paths| &paths.pipes));
+                pipes.map(|pipe| of(&pipe.sender)).chain([Arc::clone(&from.disk_progress)]).collect()
             }
-            Source::Standby(_) | Source::Replaced => Vec::new(),
+            Source::Standby(_) | Source::Replaced | Source::ReplacedPart { .. } => Vec::new(),
             Source::Backup(from) => from.restores.iter().map(of).collect(),
         }
+    }
+
+    /// The host paths, if a whole app moves.
+    pub fn app_paths(&self) -> Option<&MovingPaths> {
+        let Source::Node(from) = self else { return None };
+        from.paths.as_ref()
     }
 
     /// See [`NodeTask::suspect_parts`].
@@ -216,7 +263,7 @@ impl Source {
 
     /// Whether the PVCs' content is replaced, rather than just relocated.
     pub fn is_restore(&self) -> bool {
-        matches!(self, Source::Backup(_) | Source::Replaced)
+        matches!(self, Source::Backup(_) | Source::Replaced | Source::ReplacedPart { .. })
     }
 
     /// Copies as much as possible while the pods run. Calling it again copies what has changed since.
@@ -238,7 +285,7 @@ impl Source {
                 try_join_all(from.restores.iter_mut().map(NodeTask::passed)).await?;
                 from.destination = None;
             }
-            Source::Backup(_) | Source::Standby(_) | Source::Replaced => {}
+            Source::Backup(_) | Source::Standby(_) | Source::Replaced | Source::ReplacedPart { .. } => {}
         }
 
         Ok(())
@@ -264,6 +311,10 @@ impl Source {
                     standby::round(cluster, &from.disks, target, &from.disk_progress).await?;
                 }
 
+                if let Some(host_paths) = &mut from.paths {
+                    host_paths.complete(cluster, group, epoch).await?;
+                }
+
                 for (claim, pipe) in group.claims.iter().zip(&mut from.pipes) {
                     paths.push(match pipe {
                         Some(pipe) => pipe.complete(epoch).await?,
@@ -286,6 +337,12 @@ impl Source {
                 }
             }
             Source::Replaced => paths = revive(cluster, group, target, Some(epoch)).await?,
+            Source::ReplacedPart { by, .. } => {
+                for claim in &group.claims {
+                    let work = HostPathWork::UndoPart { claim: claim.copy_name(), by: Some(by.clone()) };
+                    NodeTask::ask(&cluster.tunnels, target, &Work::HostPaths(work)).await?;
+                }
+            }
         }
 
         Ok(paths)
@@ -311,7 +368,12 @@ pub async fn revive(
 
 impl FromNode {
     async fn pass(&mut self, cluster: &Cluster, target: &str) -> JobResult<()> {
-        try_join_all(self.pipes.iter_mut().flatten().map(Pipe::pass)).await?;
+        let mut pipes: Vec<&mut Pipe> = self.pipes.iter_mut().flatten().collect();
+        if let Some(paths) = &mut self.paths {
+            pipes.extend(&mut paths.pipes);
+        }
+
+        try_join_all(pipes.into_iter().map(Pipe::pass)).await?;
         if !self.disks.claims.is_empty() {
             let _guard = cluster.locks.take(uids(&self.disks.claims)).await;
             self.disk_progress.store(0, Ordering::Relaxed);

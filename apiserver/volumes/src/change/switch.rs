@@ -256,7 +256,16 @@ impl Switch<'_> {
             return Ok(None);
         }
 
-        for pod in self.present().bound_pods() {
+        let present = self.present();
+        let conflicts = present.budget_conflicts(self.cluster.cache());
+        if let Some(conflict) = conflicts.iter().find(|conflict| conflict.prevents_move()) {
+            return Err(JobError::fail(format!("no pod was stopped: {conflict}; {}", conflict.remedy())));
+        }
+        if let Some(conflict) = conflicts.iter().find(|conflict| conflict.pods > 1) {
+            return Ok(Some(conflict.to_string()));
+        }
+
+        for pod in present.bound_pods() {
             match self.evict(pod, true).await {
                 Err(refusal @ (ApiError::Budget { .. } | ApiError::Denied(_))) => return Ok(Some(refusal.to_string())),
                 other => other?,
@@ -315,6 +324,7 @@ impl Switch<'_> {
             }
             claim.change_data(|data| match change.source {
                 Source::Replaced => record::lock_for_undo(data, &hold),
+                _ if change.source.part().is_some() => record::lock_for_part(data, &hold),
                 _ => record::hold(data, &hold, now),
             })?;
             Ok(())
@@ -330,6 +340,15 @@ impl Switch<'_> {
                     return Err(JobError::wait("the pods of the PVC have changed".to_owned()));
                 }
             }
+        }
+
+        if let Some(paths) = change.source.app_paths() {
+            let subject = cluster.claim(&status.meta.namespace, &change.subject)?;
+            let app = ClaimGroup::of_app(cluster.cache(), &subject).complete()?;
+            if uids(&app.claims) != moving {
+                return Err(JobError::wait("the PVCs of the app have changed".to_owned()));
+            }
+            paths.check_unchanged(cluster, &app)?;
         }
 
         status.set(Phase::Switching, format!("the pods end, and node {} gets the rest of the data", change.target));
@@ -352,8 +371,7 @@ impl Switch<'_> {
         }
 
         for pod in present.bound_pods() {
-            // A disruption budget that allows evicting each pod individually, but not all together, would fail every
-            // attempt here.
+            // A pod of the budget may have become unready since the check.
             self.evict(pod, false).await.map_err(|error| match error {
                 ApiError::Budget { .. } => JobError::fail(format!("all pods of the PVCs must end at once: {error}")),
                 other => other.into(),
@@ -436,6 +454,10 @@ impl Switch<'_> {
                 return Err(JobError::wait("another API server has ended the hold".to_owned()));
             }
 
+            if let Some(entry) = change.source.part() {
+                return Ok(claim.change_data(|data| record::commit_part(data, hold, entry))?);
+            }
+
             let path = paths.get(position).filter(|path| claims::is_path_for(path, &copy_id(claim.uid(), hold.epoch)));
             let path = path.ok_or_else(|| unexpected_response(&hold.node))?;
             let takes_standby = change.source.takes_standby(&change.group.claims[position]);
@@ -444,6 +466,13 @@ impl Switch<'_> {
             }
 
             record::commit(claim, &record::Commit { hold, path, former: change.former, takes_standby, now })?;
+            if change.source.app_paths().is_some_and(|paths| !paths.is_empty()) {
+                // Undoing an earlier restore would bring back the old volumes without the old host paths.
+                claim.change_data(|data| {
+                    data.restored_by.clear();
+                    data.undo_epochs.clear();
+                })?;
+            }
             if let Some(set) = RestoreSet::of(&self.status.meta)
                 && claim.data()?.restored_by == hold.by
             {

@@ -2,6 +2,7 @@
 //! `ClusterView` and does no I/O.
 
 pub mod agenda;
+pub mod app_paths;
 pub mod author;
 pub mod content;
 pub mod deleted;
@@ -17,6 +18,7 @@ pub mod left_out;
 pub mod location;
 pub mod lost_data;
 pub mod ownership;
+pub mod part;
 pub mod plan;
 pub mod record;
 pub mod restore;

@@ -83,9 +83,31 @@ pub fn record_restore(claim: &mut Claim, hold: &Hold) -> Result<(), RecordError>
             data.spares.retain(|spare| !is_for_undo(&data.undo_epochs, spare));
         }
         data.awaits_restore = false;
+        data.restored_path.clear();
         data.restored_by = if has_data { hold.by.clone() } else { String::new() };
         data.undo_epochs = Vec::from_iter(has_data.then_some(data.epoch));
     })
+}
+
+/// As [`hold`], for the exchange of one path. It creates no directory.
+pub fn lock_for_part(data: &mut DataRecord, hold: &Hold) {
+    data.last_epoch = hold.epoch;
+    data.hold = Some(hold.clone());
+}
+
+/// Records that the node has exchanged one path, and unlocks the PVC. It keeps its epoch.
+pub fn commit_part(data: &mut DataRecord, hold: &Hold, path: &str) {
+    forget_partial(data, &hold.node);
+    data.hold = None;
+    data.changed_by.clone_from(&hold.by);
+    data.restored_by.clone_from(&hold.by);
+    path.clone_into(&mut data.restored_path);
+    data.undo_epochs.clear();
+}
+
+/// Records that nothing is staged on this node any more.
+pub fn forget_partial(data: &mut DataRecord, node: &str) {
+    data.spares.retain(|spare| spare.role != Role::Partial || spare.node != node);
 }
 
 /// The spare copies to delete before a change. `target` is the node that gets a new copy; an undo has none.

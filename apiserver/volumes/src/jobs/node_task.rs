@@ -14,7 +14,7 @@ use minipod_apiserver_tunnels::{Tenant, Tunnel, Tunnels, frame};
 use minipod_component_base::blocking_pipe::{Reader, Writer};
 use minipod_proto::{
     v1::{TunnelFrame, open_stream::Request, tunnel_frame::Frame},
-    volume_work::{self, CopyName, FRAME_BYTES, HostPathWork, Inspection, Order, Report, Work},
+    volume_work::{self, CopyName, FRAME_BYTES, HostPathWork, Inspection, Order, PartRestore, Report, Work},
 };
 use tokio::{sync::mpsc, task::JoinSet};
 use tonic::Status;
@@ -54,7 +54,10 @@ impl NodeTask {
         let progress = Arc::<AtomicU64>::default();
         let outbound = tunnel.outbound.clone();
         let mut tasks = JoinSet::new();
-        let has_one_pass = matches!(work, Work::Restore { .. } | Work::HostPaths(HostPathWork::Restore { .. }));
+        let has_one_pass = matches!(
+            work,
+            Work::Restore { .. } | Work::HostPaths(HostPathWork::Restore { .. } | HostPathWork::RestorePart(_))
+        );
         tasks.spawn(dispatch_frames(tunnel, data_sender, report_sender, Arc::clone(&progress), has_one_pass));
         Ok(NodeTask {
             node: node.to_owned(),
@@ -186,7 +189,10 @@ fn tenant_of(work: &Work) -> Tenant {
         | Work::HostPaths(
             HostPathWork::Inspect { claim, .. }
             | HostPathWork::Restore { claim, .. }
+            | HostPathWork::RestorePart(PartRestore { claim, .. })
             | HostPathWork::Undo { claim, .. }
+            | HostPathWork::UndoPart { claim, .. }
+            | HostPathWork::Move { claim, .. }
             | HostPathWork::Finish { claim },
         )
         | Work::Revive { claim, .. } => Some(claim),

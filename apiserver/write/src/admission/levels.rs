@@ -16,6 +16,11 @@ use crate::{
 /// missing.
 pub const GATED_FEATURES: &[GatedFeature] = &[
     GatedFeature { level: 2, feature: Feature::Field { definition: "NodeWarnings.blockedPorts", paths: &[] } },
+    GatedFeature {
+        level: 2,
+        feature: Feature::Field { definition: "VolumeMoveSpec.wholeApp", paths: &["spec.wholeApp"] },
+    },
+    GatedFeature { level: 2, feature: Feature::Field { definition: "VolumeRestoreSpec.path", paths: &["spec.path"] } },
     GatedFeature { level: planned_gaps::LEVEL, feature: Feature::Annotation(planned_gaps::ANNOTATION) },
     GatedFeature { level: target_ports::LEVEL, feature: Feature::Annotation(target_ports::TARGET_PORTS) },
 ];

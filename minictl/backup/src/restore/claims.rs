@@ -328,7 +328,10 @@ impl<'a> NamespaceClaims<'a> {
         if !copy.excluded.is_empty() {
             warnings.push(format!("will lack the paths that the plan has left out: {}", copy.excluded.join(", ")));
         }
-        if let Some(present) = existing.map(PersistentVolumeClaim::host_paths).transpose()?.flatten() {
+        // The paths of another namespace have another root.
+        if let Some(present) = existing.map(PersistentVolumeClaim::host_paths).transpose()?.flatten()
+            && !self.is_test_restore()
+        {
             for path in copy.host_paths.iter().filter(|path| !present.covers(path)) {
                 warnings.push(format!("no longer stands for {path}, which is not restored. --into gets a copy"));
             }

@@ -47,9 +47,8 @@ impl RestoreRun<'_> {
         }
         let directories = existing.iter().filter(|claim| claim.is_directory());
 
-        // This list is only needed for a warning.
-        let stored = self.connection.client.backup_usage(&self.backup_name("", "")).await.unwrap_or_default();
-        let saved = stored.iter().map(|repository| repository.namespace.as_str()).filter(|name| !name.is_empty());
+        let saved = self.saved_namespaces().await;
+        let saved = saved.iter().map(String::as_str);
         let namespaces: BTreeSet<&str> = directories.clone().map(Resource::namespace).chain(saved).collect();
         let mut lists = BTreeMap::new();
         let mut fills = Vec::new();
@@ -76,6 +75,12 @@ impl RestoreRun<'_> {
         startup::check(self, &WatchedApps::Cluster { claims: filled, were_ready }, failures).await?;
         let shown = self.print_table(&lists, &missing, &earlier, failures).await?;
         Ok(volume_data::backups(&fills).filter(|name| shown.contains(name)).collect())
+    }
+
+    /// The namespaces that have backups. Empty if the destination cannot be listed, which the restore of a PVC reports.
+    pub(super) async fn saved_namespaces(&self) -> Vec<String> {
+        let stored = self.connection.client.backup_usage(&self.backup_name("", "")).await.unwrap_or_default();
+        stored.into_iter().map(|repository| repository.namespace).filter(|name| !name.is_empty()).collect()
     }
 
     async fn persistent_claims(&self) -> Result<Vec<PersistentVolumeClaim>, CliError> {

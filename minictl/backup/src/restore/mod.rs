@@ -4,6 +4,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `namespace.rs`, `cluster.rs` | the order of the steps |
+//! | `part.rs` | restores one file or directory |
 //! | `sources.rs`, `choice.rs` | choose the backup for each PVC, and the action for each PVC and object |
 //! | `claims.rs`, `volume_data.rs` | create the PVCs, and have the API server restore their data |
 //! | `sanitize.rs`, `objects.rs`, `plans.rs` | create the other objects |
@@ -21,6 +22,7 @@ mod images;
 mod kept_images;
 mod namespace;
 pub mod objects;
+mod part;
 mod paused;
 mod plans;
 mod revisions;
@@ -31,6 +33,7 @@ mod test_restore;
 mod volume_data;
 pub mod workloads;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
@@ -57,11 +60,16 @@ pub struct RestoreArgs {
     /// Restore only this PVC and the other PVCs of its pods, and no other resources. Can be repeated.
     #[arg(long = "claim", value_name = "CLAIM", conflicts_with = "cluster")]
     claims: Vec<String>,
+    /// Restore only this file or directory: a backed-up host path, or with --claim a path inside that PVC. If it exists,
+    /// the copy goes beside it, unless you add --overwrite.
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["cluster", "into", "node"])]
+    path: Option<PathBuf>,
     /// Restore the data of a single --claim into a PVC with this name.
     #[arg(long, value_name = "CLAIM", requires = "claims", conflicts_with = "cluster")]
     into: Option<String>,
     /// Run a test restore into this new namespace. The copy takes over no hostname, IP, port or volume from the
-    /// original, its pods cannot reach other namespaces, and its jobs and backup plans are suspended.
+    /// original, its pods cannot reach other namespaces, and its jobs and backup plans are suspended. With --claim or
+    /// --path, the namespace may be in use, and gets only that data.
     #[arg(long, value_name = "NAMESPACE", conflicts_with = "cluster", value_parser = namespace_name)]
     into_namespace: Option<String>,
     /// Overwrite PVCs that already have data, restarting their pods. `volume undo` can revert this for a week.
@@ -137,7 +145,11 @@ impl<'a> RestoreRun<'a> {
 }
 
 /// Restores as much as it can. Fails at the end if something is missing, or if a restored application does not run.
-pub async fn run(connection: &Connection, options: &RestoreArgs) -> Result<(), CliError> {
+pub async fn run(
+    connection: &Connection,
+    options: &RestoreArgs,
+    recover_files: impl AsyncFn(&Connection, &str) -> Result<(), CliError>,
+) -> Result<(), CliError> {
     let chosen = options.claims.iter().map(|word| targets::name_of(Kind::PersistentVolumeClaim, word));
     let mut chosen = chosen.collect::<Result<Vec<&str>, _>>()?;
     chosen.sort_unstable();
@@ -164,12 +176,24 @@ pub async fn run(connection: &Connection, options: &RestoreArgs) -> Result<(), C
     };
 
     let target = options.into_namespace.as_deref().unwrap_or(&connection.namespace);
+    if let Some(path) = &options.path {
+        return run.part(target, &chosen, path).await;
+    }
+
     let mut failures = FailureCounter::default();
     let backups = match (options.repository.cluster, chosen.is_empty()) {
         (true, _) => run.cluster(None, &mut failures).await?,
         (false, true) => run.namespace(target, &mut failures).await?,
         (false, false) => run.chosen_claims(target, &chosen, options.into.as_deref(), &mut failures).await?,
     };
+
+    if options.repository.cluster {
+        for namespace in run.saved_namespaces().await {
+            failures.count(recover_files(connection, &namespace).await);
+        }
+    } else if chosen.is_empty() {
+        failures.count(recover_files(connection, target).await);
+    }
 
     failures.result()?;
     match Vec::from_iter(backups).as_slice() {

@@ -23,11 +23,7 @@ use crate::repository::{self, LATEST};
 impl RestoreRun<'_> {
     /// The PVCs come first, so that no StatefulSet creates them empty. The data comes after the workloads, so that the
     /// API server can choose nodes that fit their pods.
-    pub(super) async fn namespace(
-        &self,
-        target: &str,
-        failures: &mut FailureCounter,
-    ) -> Result<BTreeSet<String>, CliError> {
+    pub async fn namespace(&self, target: &str, failures: &mut FailureCounter) -> Result<BTreeSet<String>, CliError> {
         let connection = self.connection;
         let from = connection.namespace.as_str();
         let all = self.backups(from).await?;
@@ -206,7 +202,7 @@ impl RestoreRun<'_> {
 }
 
 /// The error for a selected PVC that has no intact copy, either in the specified backup or in any.
-fn no_copy(all: &[BackupSummary], named: Option<&BackupSummary>, claim: &str) -> CliError {
+pub(super) fn no_copy(all: &[BackupSummary], named: Option<&BackupSummary>, claim: &str) -> CliError {
     let copies = named.map_or(all, std::slice::from_ref).iter().flat_map(|backup| &backup.claims);
     if let Some(damaged) = copies.clone().rfind(|copy| copy.name == claim) {
         let message = format!("the copy of PVC {claim} is damaged: {}", damaged.damage);

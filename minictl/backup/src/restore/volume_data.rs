@@ -37,7 +37,8 @@ impl RestoreRun<'_> {
         for of_namespace in fills.chunk_by(|one, next| one.namespace == next.namespace) {
             let Some(set) = failures.count(self.set_for(of_namespace).await) else { continue };
             for fill in of_namespace {
-                started.extend(failures.count(self.start(fill, set.as_ref()).await).map(|meta| (fill, meta)));
+                let running = self.start(&fill.namespace, &fill.spec, set.as_ref()).await;
+                started.extend(failures.count(running).map(|meta| (fill, meta)));
             }
         }
 
@@ -112,8 +113,12 @@ impl RestoreRun<'_> {
     }
 
     /// Starts a VolumeRestore, or finds the one that an earlier run has started.
-    async fn start(&self, fill: &GroupRestore, set: Option<&RestoreSet>) -> Result<ObjectMeta, CliError> {
-        let GroupRestore { namespace, spec, .. } = fill;
+    pub(super) async fn start(
+        &self,
+        namespace: &str,
+        spec: &RestoreSpec,
+        set: Option<&RestoreSet>,
+    ) -> Result<ObjectMeta, CliError> {
         let mut meta = operations::named(namespace, spec.claims.first().map_or("", |claim| &claim.name));
         if let Some(set) = set {
             set.write_to(&mut meta);

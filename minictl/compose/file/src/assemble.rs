@@ -2,7 +2,7 @@
 //! `extends` and `include`, and merges the result into the earlier documents.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
     rc::Rc,
 };
@@ -110,10 +110,11 @@ impl<'a> TreeAssembler<'a> {
     fn include_all(&mut self, document: &mut YamlNode) -> bool {
         let Some(includes) = document.map_mut().and_then(|map| map.remove("include")) else { return true };
         let owner = KeyOwner::new(self.loading, &[]);
+        let mut overrides = entry_names(document);
         let mut is_complete = true;
         for item in owner.reader(&includes, "include").items() {
             match self.included_tree(&item) {
-                Some(included) => import(self.loading, included, document),
+                Some(included) => import(self.loading, included, document, &mut overrides),
                 None => is_complete = false,
             }
         }
@@ -170,8 +171,25 @@ fn local_file(field: &FieldReader) -> Option<PathBuf> {
     field.path()
 }
 
-/// Adds the entries of an included project to a document. An entry that both define must be identical.
-fn import(loading: &LoadContext, included: YamlNode, document: &mut YamlNode) {
+/// The top-level key and the name of each entry that a document defines.
+fn entry_names(document: &YamlNode) -> BTreeSet<(String, String)> {
+    let mut names = BTreeSet::new();
+    for key in INCLUDED_KEYS {
+        let entries = document.get(key).and_then(YamlNode::map).into_iter().flatten();
+        names.extend(entries.map(|(name, _)| (key.to_owned(), name.clone())));
+    }
+
+    names
+}
+
+/// Adds the entries of an included project to a document. The document's own entries, the `overrides`, are merged into
+/// them. An entry that two included projects define must be identical.
+fn import(
+    loading: &LoadContext,
+    included: YamlNode,
+    document: &mut YamlNode,
+    overrides: &mut BTreeSet<(String, String)>,
+) {
     let (YamlValue::Map(included), Some(own)) = (included.value, document.map_mut()) else { return };
     for (key, section) in included {
         if !INCLUDED_KEYS.contains(&key.as_str()) {
@@ -188,7 +206,14 @@ fn import(loading: &LoadContext, included: YamlNode, document: &mut YamlNode) {
         if target.is_null() || (section.map().is_none() && !section.is_null()) {
             target.value = section.value;
         } else if let (Some(entries), YamlValue::Map(more)) = (target.map_mut(), section.value) {
-            for (name, entry) in more {
+            for (name, mut entry) in more {
+                if overrides.remove(&(key.clone(), name.clone()))
+                    && let Some(own) = entries.remove(&name)
+                    && !is_same_entry(&key, &own, &entry)
+                {
+                    merge(loading, &mut entry, own, &[&key, &name]);
+                }
+
                 match entries.get(&name) {
                     None => drop(entries.insert(name, entry)),
                     Some(first) if is_same_entry(&key, first, &entry) => {}

@@ -30,6 +30,15 @@ pub struct ComposeDataArgs {
 
 #[derive(Debug, Subcommand)]
 enum DataCommand {
+    #[command(flatten)]
+    Switch(SwitchCommand),
+    /// Write the Compose files, .env and mounted files that are missing here from their copies in the cluster, as after
+    /// a deletion or a restore. It overwrites nothing.
+    Recover,
+}
+
+#[derive(Debug, Subcommand)]
+enum SwitchCommand {
     /// Copy the mounted paths of this machine into one PVC, which can move to other nodes. Small read-only paths become
     /// copies. Run `down` first.
     Upload,
@@ -38,9 +47,6 @@ enum DataCommand {
     UseLocal,
     /// Mount this directory as it is from now on, after you have moved or copied the data here. Run `down` first.
     Relocate,
-    /// Write the mounted files that are missing here from their copies in the cluster, as after a deletion or a
-    /// restore. It overwrites nothing.
-    Recover,
     /// Upload a path again. The next `up` replaces the services' copy with it, and the old copy stays in the PVC.
     Refresh {
         /// An uploaded file or directory, such as ./config.
@@ -65,9 +71,14 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
     let working_directory = project.working_directory.clone();
     let files = ComposeOptions { services: Vec::new(), ..project };
 
+    let command = match &options.command {
+        Some(DataCommand::Recover) => return recover::run(connection, files).await,
+        Some(DataCommand::Switch(command)) => Some(command),
+        None => None,
+    };
+
     // The list needs only the project's name.
-    let mut project =
-        if options.command.is_some() { project::load(&files)? } else { project::read_partially(&files)?.0 };
+    let mut project = if command.is_some() { project::load(&files)? } else { project::read_partially(&files)?.0 };
     if project.files.is_empty() {
         project.directory.clone_from(&working_directory);
     }
@@ -75,14 +86,13 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
     let connection = &connection.in_namespace(&object_name(&project.name));
     let survey = Survey::take(connection, &connection.namespace, &project).await?;
 
-    let Some(command) = &options.command else { return list(&survey, options.output) };
+    let Some(command) = command else { return list(&survey, options.output) };
     let switcher = || Switcher::new(connection, &project, survey);
     match command {
-        DataCommand::Upload => switcher()?.upload().await,
-        DataCommand::UseLocal => switcher()?.use_local().await,
-        DataCommand::Relocate => switcher()?.relocate().await,
-        DataCommand::Recover => recover::run(connection, &project).await,
-        DataCommand::Refresh { path } => switcher()?.refresh(&working_directory.join(path)).await,
+        SwitchCommand::Upload => switcher()?.upload().await,
+        SwitchCommand::UseLocal => switcher()?.use_local().await,
+        SwitchCommand::Relocate => switcher()?.relocate().await,
+        SwitchCommand::Refresh { path } => switcher()?.refresh(&working_directory.join(path)).await,
     }
 }
 

@@ -8,12 +8,17 @@
 //! | `tree_claim` | the PVC for uploaded files |
 //! | `report` | what `up` says about the places |
 //! | `command`, `switch` | `minictl compose data`, and its commands that move data |
-//! | `recover` | its command that writes lost files from their copies |
+//! | `saved_files` | the Secret with the Compose files and `.env` |
+//! | `recover`, `recovery_plan` | the command that writes lost files from their copies, and where it may write |
+//! | `after_restore` | does the same for a restored backup |
 //! | `snapshots` | what the real files have contained at earlier runs |
 
+mod after_restore;
 mod command;
 mod recover;
+mod recovery_plan;
 mod report;
+pub mod saved_files;
 mod situation;
 pub mod snapshots;
 mod store;
@@ -35,6 +40,7 @@ use minipod_compose::data_decision::{BestMode, DataSituation, decide};
 use minipod_compose::data_layout::{DataLayout, ProjectTree};
 use minipod_proto::Kind;
 
+pub use self::after_restore::recover_project_files;
 pub use self::command::{ComposeDataArgs, run};
 pub use self::recover::is_copy_outdated;
 use self::report::DataMessage;

@@ -66,11 +66,13 @@ pub async fn run(connection: &Connection, options: &UndoArgs) -> Result<(), CliE
 
     let mut restored = BTreeSet::new();
     let mut with_host_paths = BTreeSet::new();
+    let mut has_part = false;
     for claim in claims.iter().filter(|claim| undone.iter().any(|undone| undone.name == claim.name())) {
         let is_replaced = names.iter().any(|named| named.claim == claim.name() && named.id.is_some());
         if !is_replaced && !claim.data()?.restored_by.is_empty() {
             restored.insert(claim.name());
         }
+        has_part |= !is_replaced && claim.data()?.path_for_undo().is_some();
         if claim.host_paths()?.is_some() {
             with_host_paths.insert(claim.name());
         }
@@ -84,6 +86,8 @@ pub async fn run(connection: &Connection, options: &UndoArgs) -> Result<(), CliE
 
         print_escaped(&if claims.iter().all(|name| !restored.contains(name.as_str())) {
             format!("the deleted data of {list} is back: {message}\n")
+        } else if has_part {
+            format!("the restore of {list} is undone: {message}\nthe same command repeats the restore\n")
         } else {
             format!(
                 "the restore of {list} is undone: {message}\n\
@@ -167,7 +171,7 @@ fn resolve_restore<'a>(
 ) -> Result<UndoneClaim<'a>, CliError> {
     let name = claim.name().to_owned();
     let data = claim.data()?;
-    if copy_for_undo(&data).is_some() {
+    if copy_for_undo(&data).is_some() || data.path_for_undo().is_some() {
         return Ok(UndoneClaim { name, exists: true, volume: None });
     }
 

@@ -37,6 +37,12 @@ pub(crate) struct Journal {
     /// The absolute paths that the restore leaves alone, because they have files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub untouched: Vec<String>,
+    /// For a restore of one path, or its undo: the uid of the request. A repeated request must not exchange it again.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub by: String,
+    /// The uids of the PVCs that move together with the journal's own. Their pods need the paths too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub companions: Vec<String>,
 }
 
 /// One entry of an exchange.
@@ -78,6 +84,8 @@ impl Journal {
             replaced: format!("{REPLACED_PREFIX}{id}"),
             swaps,
             untouched: Vec::new(),
+            by: String::new(),
+            companions: Vec::new(),
         };
         journal.check_no_mounts_inside()?;
         Ok(journal)
@@ -93,6 +101,8 @@ impl Journal {
             replaced: format!("{REPLACED_PREFIX}{id}"),
             swaps: self.swaps.iter().map(reverse).collect(),
             untouched: Vec::new(),
+            by: String::new(),
+            companions: Vec::new(),
         };
 
         journal.check_incoming()?;
@@ -142,9 +152,31 @@ impl Journal {
         self.check_incoming()
     }
 
+    /// Renames the content that is staged as `staged_entry` to the only entry, in place of an exchange. Fails if that
+    /// exists.
+    pub fn add(&self, staged_entry: &str) -> Result<(), FileError> {
+        for swap in &self.swaps {
+            let live = self.places(swap).live;
+            let staged = self.places(&Swap { entry: staged_entry.to_owned(), ..swap.clone() }).incoming;
+
+            // This fails for a link, which a pod's hostPath volume would follow.
+            files::open_existing(&staged)?;
+            make_parent_like(&live, &staged)?;
+            files::rename(&staged, &live)?;
+            files::sync_file_system(&swap.base)?;
+        }
+
+        Ok(())
+    }
+
     /// The paths that the exchange covers.
     pub fn paths(&self) -> Vec<String> {
         self.swaps.iter().map(|swap| self.places(swap).live.display().to_string()).collect()
+    }
+
+    /// Where the new content of one of the [`Journal::paths`] is staged.
+    pub fn staged_path(&self, live: &Path) -> Option<PathBuf> {
+        self.swaps.iter().map(|swap| self.places(swap)).find(|places| places.live == live).map(|places| places.incoming)
     }
 
     /// The directories that have replaced content.

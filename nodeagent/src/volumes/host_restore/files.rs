@@ -25,7 +25,7 @@ fn split(path: &Path) -> Result<(OwnedFd, &Path), FileError> {
 }
 
 /// Whether there is anything at this path, even a link.
-pub(super) fn exists(path: &Path) -> Result<bool, FileError> {
+pub(crate) fn exists(path: &Path) -> Result<bool, FileError> {
     let Some(parent) = open(path.parent().unwrap_or(path))? else { return Ok(false) };
 
     match rustix::fs::statat(parent, path.file_name().unwrap_or_default(), AtFlags::SYMLINK_NOFOLLOW) {

@@ -10,8 +10,11 @@
 //! BASE/.minipod-restore/replaced-ID/ENTRY     what it has replaced. Only the user deletes this
 //! ```
 //!
+//! A restore of one path, also in a PVC's own directory, records its journal for the present epoch instead.
+//!
 //! Renames cannot cross file systems, so an entry's *base* is the root or the mount point above the entry.
 
+pub(crate) mod arrival;
 mod exchange;
 mod files;
 #[cfg(test)]
@@ -28,6 +31,7 @@ use minipod_proto::volume_data::split_copy_id;
 use minipod_scrub::protected::ProtectedFile;
 
 pub(crate) use self::exchange::{Journal, Stage};
+pub(crate) use self::files::exists;
 
 const PARTIAL: &str = "partial.json";
 
@@ -93,6 +97,7 @@ impl Journals {
         let name = JournalName::Epoch(epoch);
         match self.read(name)? {
             Some(journal) if journal.stage != Stage::Done => {}
+            None => return self.finish_carrier(epoch).map(|()| None),
             settled => return Ok(settled),
         }
 
@@ -105,6 +110,23 @@ impl Journals {
 
         journal.remove_empty_directories();
         Ok(Some(journal))
+    }
+
+    /// Completes the exchange of a move that lists this PVC among its [companions](Journal::companions). All PVCs of a
+    /// move get the same epoch in one transaction.
+    fn finish_carrier(&self, epoch: u64) -> Result<(), FileError> {
+        let Some((all, uid)) = self.directory.parent().zip(self.directory.file_name()) else { return Ok(()) };
+
+        for entry in std::fs::read_dir(all).into_iter().flatten().flatten() {
+            let other = Journals { directory: entry.path() };
+            // The damaged journal of another app must not stop this one.
+            let Ok(Some(journal)) = other.read(JournalName::Epoch(epoch)) else { continue };
+            if journal.companions.iter().any(|companion| uid == companion.as_str()) {
+                other.finish(epoch)?;
+            }
+        }
+
+        Ok(())
     }
 
     /// Deletes a journal, and the content that it has staged in vain.

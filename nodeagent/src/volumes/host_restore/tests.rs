@@ -189,3 +189,41 @@ fn restore_mount_point_in_own_namespace() {
     assert_eq!(done.kept_in().len(), 2);
     umount(&disk).expect("unmounted");
 }
+
+#[test]
+fn an_added_path_replaces_nothing_and_follows_no_link() {
+    let project = Project::with(&["photos/a", "outside/b"]);
+    let stage = |target: &str, id: &str| {
+        let paths = HostPaths { root: project.root.display().to_string(), entries: vec![target.to_owned()] };
+        let journal = Journal::plan(&paths, id).expect("planned");
+        let staging = journal.make_staging(&project.root).expect("made");
+        write(&path_of_handle(&staging), &["photos/a", "album/c"], "new");
+        journal
+    };
+
+    let taken = stage("photos", "1");
+    let beside = stage("photos.1", "2");
+    let linked = stage("album/c", "3");
+    symlink("outside", project.root.join("album")).expect("linked");
+    assert!(taken.add("photos").is_err() && linked.add("album/c").is_err());
+    beside.add("photos").expect("added");
+
+    std::fs::remove_file(project.root.join("album")).expect("removed");
+    for journal in [taken, beside, linked] {
+        journal.delete_staged().expect("deleted");
+    }
+    assert_eq!(project.files(), ["outside/b=old", "photos.1/a=new", "photos/a=old"]);
+}
+
+#[test]
+fn only_a_companion_of_the_same_epoch_completes_a_move() {
+    let project = Project::with(&["compose.yaml"]);
+    let mut journal = project.stage(&["data"], &["data/rows"]);
+    journal.companions = vec!["companion".to_owned()];
+    project.journals().write(EPOCH, &journal).expect("written");
+
+    for (uid, epoch, has_arrived) in [("stranger", 1, false), ("companion", 2, false), ("companion", 1, true)] {
+        Journals::of(&project.claims, uid).finish(epoch).expect("finished");
+        assert_eq!(project.root.join("data/rows").exists(), has_arrived, "{uid} {epoch}");
+    }
+}

@@ -47,7 +47,7 @@ const SAVE_KEY: &str = r#"set -e; umask 022; mkdir -p "$1"; cat >"$1/$2.new"; mv
 const MINICTL: &str = r#"exec minictl "$@""#;
 
 /// The options that make `init` and `join` act on another machine.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct SshArgs {
     /// Set up this machine over ssh instead of the local one. The user must be root or able to use sudo there.
     #[arg(long = "ssh", id = "ssh", value_name = "USER@HOST", value_parser = Destination::parse)]

@@ -41,6 +41,9 @@ pub struct RecoveryJournal {
     pub were_ready: BTreeSet<String>,
     /// The standalone pods (without a controller) that were deleted with the old nodes, as JSON.
     pub lost_pods: Vec<String>,
+    /// Whether the recovery has begun a new cluster, because it has only namespace backups.
+    #[serde(default)]
+    pub is_new_cluster: bool,
 }
 
 impl RecoveryJournal {

@@ -2,6 +2,7 @@
 //! directory or S3 bucket) and its password.
 
 mod journal;
+mod namespaces;
 mod nodes;
 
 use std::fs;
@@ -38,8 +39,9 @@ minictl join TOKEN --name NAME         # on that machine, with an old name or a 
 
 /// Performs the steps that earlier runs have not completed. No step replaces the data of a PVC.
 pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
-    // This comes first, because the hints from the later checks would not help a user without a cluster backup.
-    options.source.refuse_namespace_backups().await?;
+    if let Some(found) = options.source.only_namespace_backups().await {
+        return namespaces::run(options, &found).await;
+    }
 
     Service::ALL.into_iter().try_for_each(Service::require)?;
     clock::require_set()?;
@@ -60,9 +62,7 @@ pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
     if journal.stage < RecoveryStage::Joined {
         init::start_server(&mut server_options, &options.machine).await?;
     }
-    let server = Some(own_server(&store.admin_kubeconfig())?.servers());
-    let admin_args = ConnectionArgs { kubeconfig: Some(store.admin_kubeconfig()), server, ..ConnectionArgs::default() };
-    let connection = &connection::open(&admin_args)?;
+    let connection = &connect(&store)?;
     if let Err(error) = connection.client.who_am_i().await {
         return Err(CliError::failed(
             error.to_string(),
@@ -89,6 +89,10 @@ pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
     let restore = RestoreRun::new(connection, &destination, &options.common);
     nodes::create_lost_pods(connection, &mut journal, &mut failures).await?;
     restore.cluster(Some(&journal.were_ready), &mut failures).await?;
+    for namespace in connection.client.list_objects(Kind::Namespace, &Query::all()).await?.items {
+        failures.count(recover_files(connection, &namespace.meta().name).await);
+    }
+
     let age = age::since(journal.time, minipod_clock::now().into());
     print_escaped(&format!("the cluster's objects are from backup {}, which is {age} old\n", journal.backup))?;
     store::print_how_to_reopen();
@@ -96,6 +100,21 @@ pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
         let hint = "let missing machines join, load missing images, and run the same command again";
         CliError::failed("the cluster runs, but a part of it is not back: see the errors above", hint)
     })
+}
+
+/// Connects to this machine's API server as its administrator.
+fn connect(store: &StoreDir) -> Result<Connection, CliError> {
+    let server = Some(own_server(&store.admin_kubeconfig())?.servers());
+    let admin_args = ConnectionArgs { kubeconfig: Some(store.admin_kubeconfig()), server, ..ConnectionArgs::default() };
+
+    connection::open(&admin_args)
+}
+
+/// A Compose project without mounted directories gets a directory in the working directory.
+async fn recover_files(connection: &Connection, namespace: &str) -> Result<(), CliError> {
+    let here = std::env::current_dir().map_err(CliError::file("find", "the working directory"))?;
+
+    minictl_compose::recover_project_files(connection, namespace, Some(&here)).await
 }
 
 fn start_over_hint(store: &StoreDir) -> String {
@@ -152,12 +171,7 @@ async fn point_destination(
     node: &str,
     password: &str,
 ) -> Result<String, CliError> {
-    let mut spec = DestinationSpec { s3: options.source.bucket(), ..DestinationSpec::default() };
-    if let Some(path) = &options.source.directory {
-        let path = path.canonicalize().map_err(CliError::file("read", path))?.display().to_string();
-        spec.directory = Some(DirectorySpec { node: node.to_owned(), path });
-    }
-
+    let spec = location_on(node, options)?;
     let all = connection.client.list_objects(Kind::BackupDestination, &Query::all()).await?.items;
     let mut all = Vec::from_iter(all.iter().filter_map(BackupDestination::read));
 
@@ -175,6 +189,17 @@ async fn point_destination(
 
     let hint = "name the password file of the first run, or add the place: minictl backup destination --help";
     Err(CliError::failed("no destination of the restored cluster has this password", hint))
+}
+
+/// The location on the command line, where this machine is `node`.
+fn location_on(node: &str, options: &RecoverArgs) -> Result<DestinationSpec, CliError> {
+    let mut spec = DestinationSpec { s3: options.source.bucket(), ..DestinationSpec::default() };
+    if let Some(path) = &options.source.directory {
+        let path = path.canonicalize().map_err(CliError::file("read", path))?.display().to_string();
+        spec.directory = Some(DirectorySpec { node: node.to_owned(), path });
+    }
+
+    Ok(spec)
 }
 
 fn path_of(spec: &DestinationSpec) -> Option<String> {
