@@ -296,3 +296,34 @@ async fn a_hanging_webhook_for_ephemeral_claims_delays_no_other_controller() {
     propose(server, &new_user(server, "user", "disk").await, "a", None).await;
     until(server, 1, ATTACHMENT, r#""nodeName":"a""#).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shared_claim_gets_a_directory_unless_a_volume_matches() {
+    let cluster = start().await;
+    let server = &cluster.server;
+    let modes = "storageClassName: local-path, accessModes: [ReadWriteMany]";
+    let claim = format!("spec: {{{modes}, resources: {{requests: {{storage: 1Gi}}}}}}");
+    let volume = format!("spec: {{{modes}, capacity: {{storage: 1Gi}}, nfs: {{server: nas, path: /share}}}}");
+
+    add(server, CLAIM, "shared", &claim).await;
+    for (name, node, refusal) in [("one", "a", None), ("two", "b", Some("is on node a")), ("three", "a", None)] {
+        let mut pod = user_of(name, &["shared".into()]);
+        pod.meta_mut().annotations.insert(node_loss::ANNOTATION.into(), node_loss::MOVE.into());
+        propose(server, &create_pod(server, pod).await, node, refusal).await;
+    }
+    until(server, 2, "Pod", r#""nodeName":"a""#).await;
+    until(server, 0, "Pod", node_loss::MOVABLE).await;
+
+    // One manifest may have the PVC first.
+    add(server, CLAIM, "before", &claim).await;
+    add(server, "PersistentVolume", "first", &volume).await;
+    until_bound(server, "before").await;
+
+    add(server, "PersistentVolume", "second", &volume).await;
+    let after = add(server, CLAIM, "after", &claim).await;
+    assert!(!after.as_claim().expect("a claim").is_directory());
+
+    let before = read(server, "before").await.expect("the claim");
+    assert_eq!((before.volume_name(), before.is_for_many_nodes()), ("first", true));
+    assert_eq!(read(server, "shared").await.expect("the claim").node(), Some("a"));
+}

@@ -108,6 +108,8 @@ async fn errors_for_unknown_names_list_the_valid_ones() {
     for (words, part) in [
         ("volume move data --to nowhere", "want one of: node-a"),
         ("volume move csi", "is no directory"),
+        ("volume move --app", "add --to NODE"),
+        ("volume move --app --to node-a -n empty", "has no volumes or host paths"),
         ("volume promote data", "has no standby copy"),
         ("backup create --to other", "want one of: nas"),
         ("backup create --claim nothing", "minictl get persistentvolumeclaims"),
@@ -156,6 +158,70 @@ async fn drain_evicts_a_pod_with_a_claim_only_if_no_node_fits() {
     };
     let (ran, _) = tokio::join!(minictl(&fake, &words), tokio::time::timeout(WAIT_TIMEOUT, server));
     assert!(ok(&ran).contains("evicted") && ran.stderr.contains("stays on node-a"), "{}", ran.stderr);
+    assert!(ok(&ran).contains("drained; the data of PVC \"default/data\" stays"), "{}", ok(&ran));
+}
+
+#[tokio::test]
+async fn drain_checks_all_pods_of_a_shared_claim_before_it_changes_anything() {
+    let fake = cluster().await;
+    let spec = "spec: {nodeName: node-a, volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}";
+    let status = "status: {phase: Running, conditions: [{type: Ready, status: 'True'}]}";
+    for name in ["web-1", "web-2"] {
+        let mut pod = Pod::try_from(object(Kind::Pod, name, &format!("{spec}, {status}"))).unwrap();
+        pod.meta_mut().labels.insert("app".into(), "web".into());
+        fake.put(pod);
+    }
+    let refused = run(&fake, "drain node-a --force --pod-selector app=web").await;
+    fails_with(&refused, "pod default/db is not drained, but shares PVC");
+
+    let spec = "spec: {maxUnavailable: 1, selector: {matchLabels: {app: web}}}";
+    fake.put(object(
+        Kind::PodDisruptionBudget,
+        "web",
+        &format!("{spec}, status: {{expectedPods: 2, currentHealthy: 2}}"),
+    ));
+    for words in ["drain node-a --force", "drain node-a --force --dry-run"] {
+        let refused = run(&fake, words).await;
+        fails_with(&refused, "2 of them must stop at once");
+        fails_with(&refused, "minictl delete pdb/web -n default");
+    }
+
+    assert!(!Node::try_from(fake.stored(Kind::Node, "node-a").unwrap()).unwrap().spec().unschedulable);
+    assert_eq!((fake.calls("evict"), fake.stored(Kind::VolumeMove, "default/data")), (0, None));
+}
+
+fn set_ready(fake: &Fake, status: &str) {
+    let mut node = Node::try_from(fake.stored(Kind::Node, "node-a").unwrap()).unwrap();
+    node.status_mut().conditions = serde_json::from_value(json!([{"type": "Ready", "status": status}])).unwrap();
+    fake.put(node);
+}
+
+#[tokio::test]
+async fn drain_moves_the_data_of_a_node_that_stalls() {
+    for stalls_first in [false, true] {
+        let fake = cluster().await;
+        set_ready(&fake, if stalls_first { "Unknown" } else { "True" });
+
+        let server = async {
+            if stalls_first {
+                while fake.calls("evict") == 0 {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+            } else {
+                until_new(&fake, Kind::VolumeMove, "default/data").await;
+                set_ready(&fake, "Unknown");
+                // The drain reads the move and its node once a second.
+                tokio::time::sleep(Duration::from_millis(1500)).await;
+                assert_eq!(fake.calls("evict"), 0);
+            }
+
+            set_ready(&fake, "True");
+            fake.remove(Kind::Pod, "default/db");
+            end(&fake, Kind::VolumeMove, "default/data", json!({"phase": "Succeeded", "toNode": "node-b"})).await;
+        };
+        let (ran, _) = tokio::join!(run(&fake, "drain node-a --force"), tokio::time::timeout(WAIT_TIMEOUT, server));
+        assert!(ok(&ran).contains("moved to node-b") && ok(&ran).ends_with("node/node-a drained\n"), "{}", ok(&ran));
+    }
 }
 
 #[tokio::test]

@@ -38,10 +38,12 @@ pub const PROTECTION: &str = "kubernetes.io/pvc-protection";
 pub const ONE_NODE: &str = "ReadWriteOnce";
 /// Access mode: one pod in the whole cluster may use the PVC. The next pod waits until that pod has terminated.
 pub const ONE_POD: &str = "ReadWriteOncePod";
+/// Access mode: any number of pods may write to the PVC. If it is a directory, they all run on its node.
+pub const MANY_WRITERS: &str = "ReadWriteMany";
 /// The access modes with which several nodes may use a volume at once.
-pub const MANY_NODES: [&str; 2] = ["ReadOnlyMany", "ReadWriteMany"];
+pub const MANY_NODES: [&str; 2] = ["ReadOnlyMany", MANY_WRITERS];
 /// All access modes.
-pub const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", ONE_NODE, ONE_POD];
+pub const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", MANY_WRITERS, ONE_NODE, ONE_POD];
 /// The provisioner of the built-in class.
 pub const PROVISIONER: &str = "minipod.dev/local-path";
 /// The built-in storage class. k3s uses the same name for directories on a node.
@@ -152,11 +154,12 @@ pub(crate) fn set_defaults(claim: &mut PersistentVolumeClaim) {
 fn unsatisfiable_field(claim: &PersistentVolumeClaim) -> Option<&'static str> {
     let spec = claim.spec.as_ref()?;
     let has_other_class = !claim.has_own_provisioner();
+    let has_other_mode = spec.access_modes.iter().any(|mode| mode != ONE_NODE && mode != ONE_POD);
     let fields = [
         ("storageClassName", has_other_class || spec.empty_storage_class_name.is_some()),
         ("volumeName", !spec.volume_name.is_empty()),
         ("selector", spec.selector.is_some()),
-        ("accessModes", spec.access_modes.iter().any(|mode| mode != ONE_NODE && mode != ONE_POD)),
+        ("accessModes", has_other_mode && !claim.is_shared_on_one_node()),
         ("volumeMode", !matches!(spec.volume_mode.as_str(), "" | FILESYSTEM)),
         ("dataSource", spec.data_source.is_some() || spec.data_source_ref.is_some()),
         ("volumeAttributesClassName", !spec.volume_attributes_class_name.is_empty()),
@@ -234,6 +237,15 @@ impl PersistentVolumeClaim {
         let is_own = !class.is_empty() && self.has_own_provisioner();
         let field =
             unsatisfiable_field(self).filter(|_| is_own && self.node().is_none() && self.volume_name().is_empty())?;
+        if field == "accessModes" && self.requests_many_writers() {
+            return Some(format!(
+                "persistentvolumeclaim {:?} waits for a PersistentVolume with the spec.accessModes {MANY_WRITERS}. For \
+                 an empty directory that the pods of one node share, delete the PVC and create it again, after \
+                 `minictl upgrade finish` if an upgrade is under way",
+                self.name()
+            ));
+        }
+
         let subject = if class == CLASS { "the built-in class" } else { "the class" };
         Some(format!(
             "{subject} {class} makes only empty directories on one node, which do not satisfy the \
@@ -250,9 +262,36 @@ impl PersistentVolumeClaim {
         })
     }
 
-    /// Whether several nodes may use the PVC at once.
+    /// Whether several nodes may use the PVC at once. A directory has one node, whatever its access modes say.
     pub fn is_for_many_nodes(&self) -> bool {
-        self.spec.iter().flat_map(|spec| &spec.access_modes).any(|mode| MANY_NODES.contains(&mode.as_str()))
+        let mut modes = self.spec.iter().flat_map(|spec| &spec.access_modes);
+        modes.any(|mode| MANY_NODES.contains(&mode.as_str())) && !self.is_directory()
+    }
+
+    /// Whether the access modes include [`MANY_WRITERS`].
+    pub fn requests_many_writers(&self) -> bool {
+        self.spec.iter().flat_map(|spec| &spec.access_modes).any(|mode| mode == MANY_WRITERS)
+    }
+
+    /// See [`volume_data::DataRecord::shared_on_one_node`].
+    pub fn is_shared_on_one_node(&self) -> bool {
+        self.requests_many_writers() && self.data().is_ok_and(|data| data.shared_on_one_node)
+    }
+
+    /// Whether the PVC takes a matching PersistentVolume that appears before its first pod, in place of a directory.
+    pub fn prefers_volume(&self) -> bool {
+        self.node().is_none() && self.is_shared_on_one_node() && self.data().is_ok_and(|data| !data.awaits_restore)
+    }
+
+    /// Lets a new PVC that requests [`MANY_WRITERS`] get a directory, unless another field of its spec prevents that.
+    pub fn share_on_one_node(&mut self) {
+        let mut shared = self.clone();
+        if self.requests_many_writers()
+            && shared.change_data(|data| data.shared_on_one_node = true).is_ok()
+            && shared.is_directory()
+        {
+            *self = shared;
+        }
     }
 
     /// Whether the phase is [`BOUND`].
@@ -438,6 +477,24 @@ spec:
         assert!(claim(GOOD).may_get_directory() && claim(GOOD).why_no_directory().is_none());
         let empty = crate::v1::Object::from(claim(&GOOD.replace("spec:", "spec:\n  storageClassName: ''")));
         assert_eq!(empty.to_json()["spec"]["storageClassName"], "");
+    }
+
+    #[test]
+    fn a_shared_directory_is_the_volume_of_one_node() {
+        for (modes, more, is_directory) in [
+            ("[ReadWriteMany]", "", true),
+            ("[ReadWriteMany, ReadOnlyMany]", "", true),
+            ("[ReadOnlyMany]", "", false),
+            ("[ReadWriteMany]", "\n  volumeName: nas", false),
+            ("[ReadWriteMany]", "\n  storageClassName: nfs", false),
+        ] {
+            let mut claim = claim(&GOOD.replace("[ReadWriteOnce]", &format!("{modes}{more}")));
+            assert!(!claim.is_directory() && claim.is_for_many_nodes(), "as an earlier release has stored it");
+
+            claim.share_on_one_node();
+            assert_eq!(claim.is_directory(), is_directory, "{modes}{more}");
+            assert_eq!(claim.is_for_many_nodes(), !is_directory, "{modes}{more}");
+        }
     }
 
     #[test]

@@ -291,3 +291,24 @@ async fn until_unfinished_is(server: &Server, expected: bool) {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shared_claim_from_before_the_second_level_stays_pending() {
+    let add = async |server: &Server, name: &str| {
+        let spec = "{accessModes: [ReadWriteMany], resources: {requests: {storage: 1Gi}}}";
+        let text = format!("{{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {{name: {name}}}, spec: {spec}}}");
+        let claim = minipod_proto::manifest::parse(&text).expect("a manifest").remove(0);
+        server.objects().await.create(create(claim)).await.expect("created");
+    };
+    let etcd = Etcd::start();
+    let old = start(release(&etcd, OLD)).await;
+    add(&old, "early").await;
+
+    store_of(&etcd).put(vec![level::write(2)]).await.expect("written");
+    let new = start(release(&etcd, NEW)).await;
+    add(&new, "late").await;
+
+    for (name, is_directory) in [("early", false), ("late", true)] {
+        assert_eq!(crate::claims::read(&new, name).await.expect("the claim").is_directory(), is_directory, "{name}");
+    }
+}

@@ -362,7 +362,8 @@ fn has_running_move(cluster: &Cluster, group: &ClaimGroup, is_promotion: bool) -
 async fn create_move(cluster: &Cluster, claim: &RecordedClaim, name: String, cause: &str) -> JobResult<()> {
     let labels = [(data_kinds::CAUSE.to_owned(), cause.to_owned())].into();
     let meta = ObjectMeta { namespace: claim.namespace().to_owned(), name, labels, ..ObjectMeta::default() };
-    let spec = MoveSpec { claim: claim.name().to_owned(), node: String::new(), promote: cause == data_kinds::FAILOVER };
+    let promote = cause == data_kinds::FAILOVER;
+    let spec = MoveSpec { claim: claim.name().to_owned(), promote, ..MoveSpec::default() };
     if !cluster.cache().has(Kind::VolumeMove, &format!("{}/{}", meta.namespace, meta.name)) {
         cluster.chain.create_if_missing(data_kinds::new_object(Kind::VolumeMove, &meta, &spec)).await?;
     }

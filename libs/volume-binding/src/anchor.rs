@@ -43,7 +43,7 @@ impl<'a> HostPathAnchor<'a> {
         Some(HostPathAnchor { claim, node: claim.node()? })
     }
 
-    /// Whether the PVC stands for the paths. Such an anchor never moves.
+    /// Whether the PVC stands for the paths. Such an anchor moves only with its whole app, which copies them.
     #[must_use]
     pub fn stands_for_paths(&self) -> bool {
         may_stand_for_paths(self.claim)
@@ -72,25 +72,19 @@ impl<'a> HostPathAnchor<'a> {
             return error.to_string();
         }
 
-        if let Some(fact) = self.describe_paths() {
-            let remedy = if self.claim.meta().labels.contains_key(PROJECT_LABEL) {
-                ". To free the project, run `minictl compose down`, `compose data upload` and `compose up`"
-            } else if self.claim.meta().labels.contains_key(AUTOMATIC) {
-                ". If all nodes have the same files there, list these paths in the workload's annotation \
-                 minipod.dev/shared-host-paths"
-            } else {
-                ""
-            };
-            return format!("{fact}, and minipod does not move those{remedy}");
-        }
-
         let namespace = self.claim.namespace();
-        format!(
-            "the compose project {namespace} mounts host paths of node {}, and minipod does not copy those. After \
-             copying them yourself, allow the move: minictl annotate pvc/{NAME} -n {namespace} --overwrite \
-             {COPIED_TO}=NODE",
-            self.node
-        )
+        let remedy = format!("To move the app with these paths: minictl volume move --app -n {namespace} --to NODE");
+        let Some(fact) = self.describe_paths() else {
+            return format!("the compose project {namespace} mounts host paths of node {}. {remedy}", self.node);
+        };
+
+        let alternative = if self.claim.meta().labels.contains_key(AUTOMATIC) {
+            ". If all nodes have the same files there, list these paths in the workload's annotation \
+             minipod.dev/shared-host-paths"
+        } else {
+            ""
+        };
+        format!("{fact}. {remedy}{alternative}")
     }
 
     /// Explains why the pods of an anchor that [stands for its paths](Self::stands_for_paths) cannot fail over.
@@ -127,4 +121,11 @@ fn mounts_anchor_name(pod: &Pod) -> bool {
     let mut mounts = containers.flat_map(|container| &container.volume_mounts);
 
     pod.meta().labels.contains_key(PROJECT_LABEL) && mounts.any(|mount| mount.name == NAME)
+}
+
+/// Whether a move of the whole app takes this PVC along. It leaves those that end with their pod, and the host claims
+/// that only remember deleted workloads.
+#[must_use]
+pub fn moves_with_app(claim: &PersistentVolumeClaim) -> bool {
+    claim.node().is_some() && !crate::removal::is_scratch(claim) && !crate::host_claims::is_unused(claim)
 }

@@ -127,7 +127,7 @@ fn of_claim(claim: &Claim) -> Vec<Member> {
     let mut members = Vec::new();
     if !claim.volume_name().is_empty() {
         members.push(Member::new(StorageQuery::ClaimsOfVolume, claim.volume_name(), &key));
-    } else if !claim.is_directory() {
+    } else if !claim.is_directory() || claim.prefers_volume() {
         members.push(Member::new(StorageQuery::WaitingClaims, claim.class(), &key));
         members.extend(claim.selected_node().map(|node| Member::new(StorageQuery::WaitingOnNode, node, &key)));
     }

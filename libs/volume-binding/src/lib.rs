@@ -8,6 +8,7 @@
 //! | [`class`] | which StorageClasses use the built-in provisioner |
 //! | [`removal`] | which pods block the deletion of a PVC |
 //! | [`anchor`] | the PVC that pins a Compose project to the node with its host paths |
+//! | [`budgets`] | whether the pods that share volumes may all stop at once |
 //! | [`host_claims`] | the PVCs that minipod creates for host paths, and the pods that use them |
 //! | [`writers`] | which pods of a Deployment must not write to a volume at the same time |
 //! | `driver` | volume limits and capacity of CSI drivers |
@@ -17,6 +18,7 @@
 //! | `fit` | the check of one node, and the choice of free volumes |
 
 pub mod anchor;
+pub mod budgets;
 pub mod class;
 mod driver;
 mod fit;

@@ -25,7 +25,10 @@ pub fn warnings(object: &Object) -> Vec<Problem> {
             if let Some(size) = claims::size(claim) {
                 bytes(&mut validator, "spec.resources.requests.storage", size);
             }
-            validator.problems.extend(claim.why_no_directory().map(|why| Problem::new("", why)));
+            // Admission decides whether such a PVC gets a directory.
+            if !claim.requests_many_writers() {
+                validator.problems.extend(claim.why_no_directory().map(|why| Problem::new("", why)));
+            }
         }
         _ => {}
     }

@@ -14,8 +14,6 @@ use crate::{
     pods,
 };
 
-/// The access mode of a PVC that is meant for several writers.
-const MANY_WRITERS: &str = "ReadWriteMany";
 /// How often to look for the end of a pod whose changes do not trigger the waiting controller.
 const POLL_INTERVAL_S: i64 = 1;
 
@@ -53,8 +51,8 @@ pub(crate) fn reserve_volumes(pod: &mut Pod, view: &dyn ClusterView) -> bool {
 fn is_for_many_writers(storage: Storage, namespace: &str, view: &dyn ClusterView) -> bool {
     let Storage::Claim(name) = storage else { return false };
     let stored = view.get(Kind::PersistentVolumeClaim, &format!("{namespace}/{name}"));
-    let spec = stored.as_ref().and_then(|object| object.as_claim()?.spec.as_ref());
-    spec.is_some_and(|spec| spec.access_modes.iter().any(|mode| mode == MANY_WRITERS))
+    let claim = stored.as_ref().and_then(|object| object.as_claim());
+    claim.is_some_and(|claim| claim.requests_many_writers() && claim.is_for_many_nodes())
 }
 
 /// Says which pod of the Deployment, or of a deleted one with its name, may still write to the storage that the `next`

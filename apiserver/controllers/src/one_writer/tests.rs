@@ -47,7 +47,12 @@ impl World {
                  status: {{phase: Bound}}"
             )
         };
-        let claims = [claim("data", "ReadWriteOnce"), claim("other", "ReadWriteOnce"), claim("all", "ReadWriteMany")];
+        let claims = [
+            claim("data", "ReadWriteOnce"),
+            claim("other", "ReadWriteOnce"),
+            claim("shared", "ReadWriteMany"),
+            claim("all", "ReadWriteMany").replace("annotations: {", "annotations: {minipod.dev/directory: none, "),
+        ];
         let documents = [node("one", "amd64"), node("two", "amd64"), claims.join("\n---\n"), manifest.clone()];
 
         let mut world = World { cluster: Cluster::with(&documents.join("\n---\n")), manifest };
@@ -323,6 +328,13 @@ fn random_replacements_never_overlap_and_never_get_stuck() {
         world.patch("spec: {replicas: 1, paused: false}").set_image("last").run(SETTLE_S);
         assert_eq!((world.images().as_str(), world.wait().as_str()), ("last", ""), "seed {seed}");
     }
+}
+
+#[test]
+fn a_shared_directory_has_one_writer_too() {
+    let mut world = World::checked(PLAIN, STRATEGIES[0], &CLAIM.replace("data", "shared"));
+
+    assert_eq!(world.set_image("new").run(SETTLE_S).images(), "new");
 }
 
 #[test]

@@ -13,7 +13,13 @@ use minipod_proto::{
 };
 use minipod_volume_binding::host_claims::HostClaim;
 
-use super::{node_selection::MissingImagePolicy, source::Source, status::ChangeStatus, verify::Verification};
+use super::{
+    app_paths::{self, MovingPaths},
+    node_selection::MissingImagePolicy,
+    source::Source,
+    status::ChangeStatus,
+    verify::Verification,
+};
 use crate::{
     Cluster, RecordedClaim,
     decide::{
@@ -85,6 +91,11 @@ impl ChangeRequest {
         matches!(self, ChangeRequest::Move(MoveSpec { promote: true, .. }))
     }
 
+    /// Whether it moves all PVCs of the namespace on one node, with their host paths.
+    pub fn is_app_move(&self) -> bool {
+        matches!(self, ChangeRequest::Move(MoveSpec { whole_app: true, .. }))
+    }
+
     /// Requests of the same category wait for the same things, so they queue together. A restore need not wait for the
     /// node that a move waits for.
     pub fn category(&self) -> String {
@@ -128,6 +139,7 @@ impl ChangeRequest {
                 let copy_node = |claim: &RecordedClaim| claim.record().standby.as_ref().map(|copy| copy.node.clone());
                 ClaimGroup::around(cluster.cache(), &first, |it| has_standby(it) && copy_node(it) == copy_node(&first))
             }
+            ChangeRequest::Move(spec) if spec.whole_app => ClaimGroup::of_app(cluster.cache(), &first),
             ChangeRequest::Move(_) => ClaimGroup::moving(cluster.cache(), &first),
         };
 
@@ -162,7 +174,7 @@ pub async fn begin(
     let first = cluster.claim(&status.meta.namespace, request.first_claim())?;
     let group = if request.is_promotion() { group } else { future_pods::add_to(cluster, &group).await };
     let images = wanted_by(cluster.cache(), &group.pods);
-    let beginning = ChangePlanner { cluster, status, first, group, images };
+    let beginning = ChangePlanner { cluster, status, first, group, images, copies_host_paths: request.is_app_move() };
     let spec = match request {
         ChangeRequest::Move(spec) => spec,
         ChangeRequest::Restore(spec) if spec.undo => return beginning.undo(spec).await,
@@ -191,6 +203,8 @@ pub struct ChangePlanner<'a> {
     pub group: ClaimGroup,
     /// The images of the group's pods.
     pub images: Vec<WantedImage>,
+    /// Whether the pods' host paths move too, so that they do not tie the group to its node.
+    pub copies_host_paths: bool,
 }
 
 impl ChangePlanner<'_> {
@@ -234,8 +248,14 @@ impl ChangePlanner<'_> {
         cluster.check_node(&from).map_err(|it| JobError::wait(format!("{}: wait for it, {remedy}", it.message())))?;
 
         // A PVC that stands for host paths need not have a directory, so the paths are checked first.
-        if self.group.anchor().is_some_and(|anchor| anchor.stands_for_paths()) {
+        if spec.whole_app || self.group.anchor().is_some_and(|anchor| anchor.stands_for_paths()) {
             self.rank(&spec.node, &from, &[])?;
+        }
+
+        let mut paths = None;
+        if spec.whole_app {
+            app_paths::provide_directories(cluster, &self.group, &from).await?;
+            paths = Some(Box::pin(MovingPaths::plan(cluster, &status.meta, &self.group, &spec.node)).await?);
         }
 
         let slot = Some(status.acquire_slot(cluster).await);
@@ -254,8 +274,9 @@ impl ChangePlanner<'_> {
         let data_bytes: Vec<u64> = found.claims.iter().map(|it| it.bytes).collect();
         let target =
             self.choose(self.rank(&spec.node, &from, &[])?, &data_bytes, MissingImagePolicy::Refuse).await?.name;
-        self.announce(&target, data_bytes.iter().sum()).await?;
-        let source = Source::from_node(cluster, &self.group, &target).await?;
+        let path_bytes = paths.as_ref().map_or(0, MovingPaths::total_bytes);
+        self.announce(&target, data_bytes.iter().sum::<u64>() + path_bytes).await?;
+        let source = Box::pin(Source::from_node(cluster, &self.group, &target, paths)).await?;
         status.change(|progress| progress.data_time = source.complete_until());
         if let Some(since) = source.complete_until() {
             let message = format!(

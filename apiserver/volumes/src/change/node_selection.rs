@@ -53,7 +53,7 @@ impl ChangePlanner<'_> {
         // A restore must remain possible after the loss of the node that had the hostPath volumes.
         let is_move = !except.is_empty();
         let home = group.anchor().and_then(|anchor| cluster.node_state(anchor.node).node);
-        if is_move || home.is_some_and(|node| node.is_ready()) {
+        if !self.copies_host_paths && (is_move || home.is_some_and(|node| node.is_ready())) {
             ranking.keep_with_host_paths(group);
         }
 

@@ -11,7 +11,8 @@ use minipod_proto::{
     v1::{PersistentVolumeClaim as Claim, Pod},
 };
 use minipod_volume_binding::{
-    anchor::HostPathAnchor,
+    anchor::{HostPathAnchor, moves_with_app},
+    budgets::BudgetConflict,
     host_claims::{HostClaim, PathWorkload, is_host_claim, user_key},
 };
 
@@ -137,6 +138,23 @@ impl ClaimGroup {
         group
     }
 
+    /// All directories that the namespace has on the node of `first`.
+    pub fn of_app(view: &dyn ClusterView, first: &RecordedClaim) -> ClaimGroup {
+        let mut found = ClaimGroup::without_pods(vec![first.clone()]);
+        for stored in view.list(Kind::PersistentVolumeClaim, first.namespace()) {
+            let Some(claim) = stored.as_claim() else { continue };
+            if claim.uid() != first.uid()
+                && moves_with_app(claim)
+                && let Some(claim) = found.read_neighbour(view, first, claim.name())
+            {
+                found.claims.push(claim);
+            }
+        }
+
+        found.claims.sort_by(|left, right| left.name().cmp(right.name()));
+        ClaimGroup { unreadable: found.unreadable, ..ClaimGroup::of(view, found.claims) }
+    }
+
     /// Exactly these PVCs of one namespace, with their pods.
     pub fn of(view: &dyn ClusterView, members: Vec<RecordedClaim>) -> ClaimGroup {
         let mut rest = ClaimUsers::new(view, members.first().map_or("", |claim| claim.namespace()));
@@ -163,6 +181,16 @@ impl ClaimGroup {
     /// The pods that are bound to a node.
     pub fn bound_pods(&self) -> impl Iterator<Item = &Pod> {
         self.real_pods().filter(|pod| pod.node_name().is_some())
+    }
+
+    /// The disruption budgets that would not let all bound pods stop at once.
+    pub fn budget_conflicts(&self, view: &dyn ClusterView) -> Vec<BudgetConflict> {
+        let pods: Vec<&Pod> = self.bound_pods().collect();
+        let Some(first) = pods.first() else { return Vec::new() };
+
+        let stored = view.list(Kind::PodDisruptionBudget, first.namespace());
+        let budgets = stored.iter().filter_map(|object| object.as_budget());
+        budgets.filter_map(|budget| BudgetConflict::find(budget, view.pods_of_budget(budget)?, &pods)).collect()
     }
 
     /// The PVC that pins the group to the node with its hostPath volumes.

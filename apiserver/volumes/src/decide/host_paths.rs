@@ -21,7 +21,7 @@ use crate::{
 const OWN_DIRECTORIES: [&str; 3] = ["/etc/minipod", "/opt/minipod", "/var/lib/minipod"];
 
 /// The directories of a node that no backup reads and no restore replaces.
-fn protected_directories(view: &dyn ClusterView, node: &str) -> Vec<String> {
+pub(super) fn protected_directories(view: &dyn ClusterView, node: &str) -> Vec<String> {
     let stored = view.list(Kind::BackupDestination, "");
     let directories = stored.iter().filter_map(|object| BackupDestination::read(object)?.spec.directory);
     let destinations = directories.filter(|directory| directory.node == node).map(|directory| directory.path);

@@ -7,16 +7,20 @@ use minipod_apiserver_recovery::placement::backup_nodes_of_new;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::volumes::get_class;
 use minipod_proto::{
-    Resource,
+    Kind, Resource,
     annotation_record::RecordError,
     claims,
     quantity::Quantity,
     v1::{Object, PersistentVolumeClaim as Claim, object},
     volume_data::{self, DataRecord, Policy},
 };
-use minipod_volume_binding::class::directory_policy;
+use minipod_volume_binding::{class::directory_policy, volume::Volume};
 
 use crate::registry::Registry;
+
+/// The first cluster level at which a `ReadWriteMany` PVC gets a directory. An earlier release would take it for the
+/// storage of several nodes.
+const SHARED_DIRECTORY_LEVEL: i32 = 2;
 
 /// Does nothing for other kinds.
 ///
@@ -31,7 +35,25 @@ pub async fn set_default(registry: &Registry, new: &mut Object) -> Result<(), Ap
     choose(claim, classes.iter());
     let own_class = classes.iter().find(|class| class.name() == claim.class());
     record_policy(claim, own_class.and_then(directory_policy))?;
+    if claim.requests_many_writers() && view.cluster_level() >= SHARED_DIRECTORY_LEVEL {
+        let stored = view.list(Kind::PersistentVolume, "");
+        share_unless_volume_matches(claim, stored.iter().filter_map(|object| Volume::read(object.as_document()?)))?;
+    }
     record_backup_nodes(claim, view)?;
+    Ok(())
+}
+
+/// Gives a `ReadWriteMany` PVC a directory. A matching PersistentVolume takes precedence, except for a PVC that awaits a
+/// restore: only a directory can be filled.
+fn share_unless_volume_matches(
+    claim: &mut Claim,
+    mut volumes: impl Iterator<Item = Volume>,
+) -> Result<(), RecordError> {
+    if claim.data()?.awaits_restore
+        || !volumes.any(|volume| volume.is_offered_to(claim) || volume.is_prebound_to(claim))
+    {
+        claim.share_on_one_node();
+    }
     Ok(())
 }
 

@@ -36,6 +36,7 @@ pub struct Sender<R, W: Write> {
     root: OwnedFd,
     scratch: PathBuf,
     stream: Stream<R, W>,
+    filter: Filter,
     /// The index of the receiver's files. None after the last pass, and after a failed one.
     index: Option<Index>,
 }
@@ -48,7 +49,13 @@ impl<R: Read, W: Write> Sender<R, W> {
         let root = handle::open_root(root)?;
         let mut stream = Stream::new(input, output);
         let index = Some(stream.read_index(scratch)?);
-        Ok(Sender { root, scratch: scratch.to_owned(), stream, index })
+        Ok(Sender { root, scratch: scratch.to_owned(), stream, filter: Filter::default(), index })
+    }
+
+    /// Restricts what the passes send.
+    #[must_use]
+    pub fn with_filter(self, filter: Filter) -> Self {
+        Sender { filter, ..self }
     }
 
     /// Runs one pass, and returns when the receiver has applied and synced it. `progress` is called with the totals
@@ -62,7 +69,7 @@ impl<R: Read, W: Write> Sender<R, W> {
         };
 
         let mut changes = self.stream.changes(progress);
-        let (index, totals) = scan(&self.root, &self.scratch, previous, sync, &Filter::default(), &mut changes)?;
+        let (index, totals) = scan(&self.root, &self.scratch, previous, sync, &self.filter, &mut changes)?;
         match kind {
             Pass::Live => {
                 self.stream.send_request(&Frame::EndLive)?;

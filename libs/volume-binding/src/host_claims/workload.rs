@@ -87,7 +87,8 @@ impl PathWorkload {
     }
 
     /// Like [`Self::written_paths`], including those that it only reads.
-    pub(super) fn mounted_paths(&self, pod: &Pod, view: &dyn ClusterView) -> BTreeSet<String> {
+    #[must_use]
+    pub fn mounted_paths(&self, pod: &Pod, view: &dyn ClusterView) -> BTreeSet<String> {
         let pod = without_injected_sidecars(pod);
         let sources = pod.spec().volumes.iter().filter_map(|volume| volume.host_path.as_ref());
 

@@ -9,8 +9,8 @@ use minipod_client::ClientError;
 use minipod_compose::data_layout::{DataRecord, ProjectTree};
 use minipod_proto::v1::ConfigMap;
 
-const NAME: &str = "minipod.compose-data";
-const KEY: &str = "record";
+const NAME: &str = DataRecord::CONFIG_MAP;
+const KEY: &str = DataRecord::KEY;
 
 /// The ConfigMap as it was last seen. Saving fails if it has changed since.
 #[derive(Clone)]

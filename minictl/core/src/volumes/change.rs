@@ -14,13 +14,18 @@ use crate::connection::Connection;
 use crate::console::{print, print_escaped, print_warning};
 use crate::error::CliError;
 use crate::targets;
+use crate::volumes::app_move;
 use crate::volumes::operations::{self, TimeLimit};
 use crate::volumes::view::volume_data::{standby_age, volume_damage};
 
 #[derive(Debug, Args)]
 pub struct MoveArgs {
     /// Name of the PersistentVolumeClaim.
-    claim: String,
+    #[arg(required_unless_present = "app")]
+    claim: Option<String>,
+    /// Move the whole app in the namespace, such as a Compose project: all its PVCs, and its host paths. Needs --to.
+    #[arg(long, conflicts_with = "claim")]
+    app: bool,
     /// Destination node [default: a node that fits the pods].
     #[arg(long = "to", value_name = "NODE")]
     node: Option<String>,
@@ -43,15 +48,23 @@ pub struct PromoteArgs {
 
 /// Moves a PVC, and waits until its pods run again.
 pub async fn move_claim(connection: &Connection, options: &MoveArgs) -> Result<(), CliError> {
-    let claim = operations::directory_claim(connection, &options.claim).await?;
-    let name = claim.name();
-    if options.cancel {
-        return cancel(connection, name).await;
-    }
-
     let node = options.node.as_deref().map(|word| targets::name_of(Kind::Node, word)).transpose()?;
     if let Some(node) = node {
         operations::check_node(connection, node).await?;
+    }
+
+    let Some(word) = &options.claim else {
+        return match node {
+            Some(node) => app_move::run(connection, node, options.timeout).await,
+            None if options.cancel => app_move::cancel(connection).await,
+            None => Err(CliError::usage("--app needs a destination", "add --to NODE")),
+        };
+    };
+
+    let claim = operations::directory_claim(connection, word).await?;
+    let name = claim.name();
+    if options.cancel {
+        return cancel(connection, name).await;
     }
 
     let Some(present) = claim.node() else {
@@ -64,7 +77,7 @@ pub async fn move_claim(connection: &Connection, options: &MoveArgs) -> Result<(
         return Err(CliError::failed(claims::lost(name, present), hint));
     }
 
-    let spec = MoveSpec { claim: name.to_owned(), node: node.unwrap_or_default().to_owned(), promote: false };
+    let spec = MoveSpec { claim: name.to_owned(), node: node.unwrap_or_default().to_owned(), ..MoveSpec::default() };
     print_escaped(&outcome(name, &perform(connection, &spec, options.timeout).await?))
 }
 
@@ -77,11 +90,15 @@ fn outcome(claim: &str, status: &Progress) -> String {
 
     let others: Vec<&str> = status.claims.iter().map(String::as_str).filter(|name| *name != claim).collect();
     let others = if others.is_empty() { String::new() } else { format!(", together with {}", others.join(", ")) };
-    let pause = match status.pause_milliseconds {
+    format!("PVC {claim} moved from {from_node} to {to_node}{others}{}\n", pause_clause(status))
+}
+
+/// The end of a move's message, which says how long its pods were stopped.
+pub(super) fn pause_clause(status: &Progress) -> String {
+    match status.pause_milliseconds {
         0 => String::new(),
         ms => format!("; its pods paused for {:.1} s", Duration::from_millis(ms).as_secs_f64()),
-    };
-    format!("PVC {claim} moved from {from_node} to {to_node}{others}{pause}\n")
+    }
 }
 
 /// Promotes a PVC's standby copy, and waits until its pods run again.
@@ -93,7 +110,7 @@ pub async fn promote(connection: &Connection, options: &PromoteArgs) -> Result<(
         return Err(CliError::failed(format!("persistentvolumeclaim {name:?} has no standby copy"), hint));
     };
     let requested_at = minipod_clock::now().into();
-    let spec = MoveSpec { claim: name.to_owned(), node: String::new(), promote: true };
+    let spec = MoveSpec { claim: name.to_owned(), promote: true, ..MoveSpec::default() };
     let status = perform(connection, &spec, options.timeout).await?;
 
     let promoted = operations::directory_claim(connection, name).await?;
@@ -120,7 +137,7 @@ pub async fn promote(connection: &Connection, options: &PromoteArgs) -> Result<(
     ))
 }
 
-async fn perform(connection: &Connection, spec: &MoveSpec, timeout: Duration) -> Result<Progress, CliError> {
+pub(super) async fn perform(connection: &Connection, spec: &MoveSpec, timeout: Duration) -> Result<Progress, CliError> {
     let limit = TimeLimit::from_now(timeout);
     let mut running = operations::start_move(connection, &connection.namespace, spec).await?;
     if spec.promote && !running.spec.promote {
@@ -131,6 +148,7 @@ async fn perform(connection: &Connection, spec: &MoveSpec, timeout: Duration) ->
         let name = &running.metadata.name;
         let aim = match &running.spec {
             MoveSpec { promote: true, .. } => "promotes the standby copy".to_owned(),
+            MoveSpec { whole_app: true, node, .. } => format!("moves the whole app to node {node}"),
             MoveSpec { node, .. } if node.is_empty() => "moves the PVC to a node of its own choice".to_owned(),
             MoveSpec { node, .. } => format!("moves the PVC to node {node}"),
         };
@@ -158,10 +176,10 @@ async fn promote_beside_move(connection: &Connection, spec: &MoveSpec) -> Result
 fn fulfils(running: &VolumeMove, wanted: &MoveSpec) -> bool {
     let has_claim = running.spec.claim == wanted.claim || running.status.claims.contains(&wanted.claim);
     let has_node = wanted.node.is_empty() || [&running.spec.node, &running.status.to_node].contains(&&wanted.node);
-    has_claim && has_node && running.spec.promote == wanted.promote
+    has_claim && has_node && running.spec.promote == wanted.promote && (running.spec.whole_app || !wanted.whole_app)
 }
 
-async fn cancel(connection: &Connection, claim: &str) -> Result<(), CliError> {
+pub(super) async fn cancel(connection: &Connection, claim: &str) -> Result<(), CliError> {
     let moves = operations::moves_of(connection, &connection.namespace, claim).await?;
     if moves.is_empty() {
         return print(&format!("PVC {claim} has no running move\n"));

@@ -1,6 +1,7 @@
 //! `minictl volume`: lists, moves, imports and exports the data of PVCs, and manages its
 //! copies: promotes a standby copy (a replica on another node), or reverts to or discards an old copy.
 
+mod app_move;
 mod change;
 mod deleted;
 mod discard;
@@ -38,7 +39,7 @@ pub enum VolumeCommand {
     /// List PVCs with their node, data size, and the age of their standby copy and last backup.
     #[command(visible_alias = "ls")]
     List(ListArgs),
-    /// Move a PVC to another node, with its pods and their other PVCs. The pods stop only for the final sync.
+    /// Move a PVC and its pods to another node, or a whole app with its host paths. The pods stop only for the final sync.
     Move(MoveArgs),
     /// Copy a directory or a Docker volume into a PVC. A repeated import sends only the changes.
     Import(ImportArgs),

@@ -298,6 +298,7 @@ async fn workload_report(connection: &Connection, kind: Kind, object: &Object) -
     lines.extend(view::workload::hint(kind, object, &pods, &diagnoses));
     sleep::add_to(&mut lines, connection, object, &pods).await;
     lines.extend(image_updates::section(object.meta(), minipod_clock::now().into()));
+    lines.extend(volumes::shared_by(connection, &pods).await);
     lines.extend(placement::one_node(connection, kind, &pods).await);
     lines.extend(cut_off_nodes(connection, &pods).await);
     lines.extend(loaded::explain_waits(&connection.client, &pods).await.iter().map(|line| format!("  {line}")));

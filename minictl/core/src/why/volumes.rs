@@ -1,6 +1,7 @@
 //! Collects details about the data of PVCs for `minictl why` and `describe`. Anything that the
 //! user may not read, or that no node reports (for example because it is unreachable, or "silent"), is omitted.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use minipod_client::Query;
@@ -60,4 +61,21 @@ pub(crate) async fn of_pod(connection: &Connection, pod: &Pod) -> Vec<String> {
         }
     });
     futures_util::future::join_all(each).await.concat()
+}
+
+/// The output lines for the `ReadWriteMany` directories that these pods of one namespace use.
+pub(crate) async fn shared_by(connection: &Connection, pods: &[Pod]) -> Vec<String> {
+    let used: BTreeSet<&str> = pods.iter().flat_map(claims::of_pod).collect();
+    if used.is_empty() {
+        return Vec::new();
+    }
+
+    let listed = connection.client.list::<PersistentVolumeClaim>(&Query::namespace(&connection.namespace)).await;
+    let mut shared = listed.map(|list| list.items).unwrap_or_default();
+    shared.retain(|claim| used.contains(claim.name()) && claim.is_shared_on_one_node());
+
+    let describe = |claim: &PersistentVolumeClaim| {
+        Some(format!("  PVC {} is on node {}: {}", claim.name(), claim.node()?, volume_data::SHARED_ON_ONE_NODE))
+    };
+    shared.iter().filter_map(describe).collect()
 }

@@ -70,5 +70,5 @@ pub(super) async fn move_volumes_to(run: &mut Run, claims: &[Claim], node: &str)
 }
 
 fn move_to(claim: &Claim, node: &str) -> MoveSpec {
-    MoveSpec { claim: claim.name.clone(), node: node.to_owned(), promote: false }
+    MoveSpec { claim: claim.name.clone(), node: node.to_owned(), ..MoveSpec::default() }
 }

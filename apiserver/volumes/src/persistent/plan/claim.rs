@@ -37,6 +37,8 @@ fn find_volume(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> O
             return Some(reserve(volume, claim));
         }
         next.spec.get_or_insert_default().volume_name.clone_from(&volume.meta.name);
+    } else if claim.prefers_volume() {
+        return best_free(claim, index, view, |_| true).map(|volume| reserve(&volume, claim));
     } else if claim.is_directory() {
         return None;
     } else if let Some(volume) = take_or_provision(&mut next, index, view) {

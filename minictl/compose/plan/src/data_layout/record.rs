@@ -159,6 +159,11 @@ impl MountPlace {
 }
 
 impl DataRecord {
+    /// The ConfigMap that stores the record.
+    pub const CONFIG_MAP: &str = "minipod.compose-data";
+    /// Its key with the record as JSON.
+    pub const KEY: &str = "record";
+
     /// Drops the mounts in the chosen PVCs, so that their paths are uploaded as if they were new.
     pub fn forget_uploads(&mut self, is_chosen: impl Fn(&str) -> bool) {
         self.mounts.retain(|mount| !matches!(&mount.place, MountPlace::Uploaded { claim, .. } if is_chosen(claim)));

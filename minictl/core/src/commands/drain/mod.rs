@@ -2,6 +2,7 @@
 //! lists the remaining pods and tries to evict them. A pod with a PVC is evicted by the
 //! VolumeMove that migrates its data.
 
+mod budgets;
 pub(crate) mod sleep;
 pub(crate) mod volumes;
 
@@ -74,14 +75,15 @@ pub async fn run(connection: &Connection, options: &DrainArgs) -> Result<(), Cli
     let (before_cordon, terminating, last_reason) = Default::default();
     let moves = VolumeMoves::new(connection, options.leave_claims);
     let mut drain = Drain { connection, options, nodes, moves, before_cordon, terminating, last_reason };
-    check_losses(&drain.pods().await?, options, "nothing was changed")?;
+    drain.check(&drain.pods().await?, "nothing was changed").await?;
     if !options.leave_claims {
         wake_owners_of_claims(connection, &drain.nodes, options.dry_run).await?;
     }
 
     let pods = drain.pods().await?;
     drain.before_cordon = pods.iter().map(|pod| pod.uid().to_owned()).collect();
-    check_losses(&pods, options, "no node was cordoned")?;
+    drain.check(&pods, "no node was cordoned").await?;
+    budgets::warn_of_waits(&budgets::list(connection).await?, &pods);
     drain.moves.announce(&drain.nodes, &pods, &options.pod_selector, options.dry_run).await?;
     loaded::warn_of_last_copies(&connection.client, &drain.nodes).await;
 
@@ -102,8 +104,9 @@ pub async fn run(connection: &Connection, options: &DrainArgs) -> Result<(), Cli
 
     set_cordoned(connection, &drain.nodes, true).await?;
     drain.run().await?;
-    for name in drain.nodes {
-        print(&format!("node/{} drained\n", text::line(&name)))?;
+    for name in &drain.nodes {
+        let left = drain.moves.left_on(name).map(|names| format!("; the data of {names} stays, and its pods wait"));
+        print(&format!("node/{} drained{}\n", text::line(name), text::line(&left.unwrap_or_default())))?;
     }
     Ok(())
 }
@@ -162,6 +165,12 @@ struct Drain<'a> {
 }
 
 impl Drain<'_> {
+    /// Fails if evicting these pods would lose something, or could only get halfway. `state` is as in [`check_losses`].
+    async fn check(&self, pods: &[Pod], state: &str) -> Result<(), CliError> {
+        check_losses(pods, self.options, state)?;
+        self.moves.check_shared_volumes(&self.nodes, pods, state).await
+    }
+
     /// Repeats rounds until no pod is left, or the timeout expires.
     async fn run(&mut self) -> Result<(), CliError> {
         let deadline = waiting::deadline(self.options.timeout);

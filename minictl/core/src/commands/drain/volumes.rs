@@ -3,19 +3,27 @@
 //! replacements wait for the node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use minipod_client::{ClientError, Query};
 use minipod_proto::data_kinds::{MoveSpec, Phase};
 use minipod_proto::v1::{Node, ObjectMeta, PersistentVolumeClaim, Pod};
 use minipod_proto::{Kind, Resource, claims, node_loss};
 use minipod_volume_binding::anchor::HostPathAnchor;
+use minipod_volume_binding::budgets::BudgetConflict;
 use minipod_volume_binding::host_claims::HostClaim;
+use minipod_volume_binding::writers::{self, Storage, overlap};
+use tokio::time::Instant;
 
+use super::budgets;
 use crate::connection::Connection;
 use crate::console::{print_escaped, print_note, print_warning};
 use crate::error::{CliError, if_found};
 use crate::volumes::operations::{self, ProgressMeter};
 use crate::waiting;
+
+/// How long a running move waits for its node to respond again. A stalled agent or a reboot takes less.
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// PVCs that move together, because pods share them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,11 +80,31 @@ fn groups(pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Vec<ClaimGroup> {
 
 /// Why host paths prevent the move. The API server checks this too, but a dry run does not reach it.
 fn host_path_blocker(group: &ClaimGroup, pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Option<String> {
-    let members = all.iter().filter(|claim| group.contains(claim));
     let users: Vec<Pod> = pods.iter().copied().filter(|pod| group.is_used_by(pod)).cloned().collect();
+    let members = all.iter().filter(|claim| group.contains(claim) || users.iter().any(|pod| pins(claim, pod)));
     let anchor = HostPathAnchor::among(members, &users)?;
 
     anchor.copied_to().is_none().then(|| anchor.explanation())
+}
+
+/// Whether a host claim keeps a pod on its node. A workload's first pod does not refer to that claim.
+fn pins(claim: &PersistentVolumeClaim, pod: &Pod) -> bool {
+    let Some(own) = HostClaim::of(claim) else { return false };
+    let users = own.users.values().filter(|user| user.is_pinned && user.deleted_at.is_none());
+    let pinned: Vec<&String> = users.flat_map(|user| &user.paths).collect();
+    let is_pinned = |written: &str| pinned.iter().any(|path| overlap(path, written));
+
+    claim.namespace() == pod.namespace()
+        && claim.node() == pod.node_name()
+        && writers::written_by(pod).any(|(_, storage)| matches!(storage, Storage::HostPath(path) if is_pinned(path)))
+}
+
+/// Why PVCs stay on their node.
+#[derive(Debug, PartialEq, Eq)]
+enum Blocker {
+    /// The node does not respond, and may come back at any time.
+    Unreachable,
+    Lasting(String),
 }
 
 /// The PVCs on a node that belong to Compose services using its host paths. Deleting the node would make them `Lost`.
@@ -147,6 +175,7 @@ struct RunningMove {
     group: ClaimGroup,
     meta: ObjectMeta,
     meter: ProgressMeter,
+    unreachable_since: Option<Instant>,
 }
 
 /// The volume moves started by one `drain`.
@@ -158,7 +187,7 @@ pub struct VolumeMoves<'a> {
     stranded: Vec<ClaimGroup>,
     running: Vec<RunningMove>,
     /// The PVCs that cannot be moved.
-    staying: Vec<ClaimGroup>,
+    staying: Vec<(ClaimGroup, Blocker)>,
     /// The UIDs of the pods whose PVCs have been examined.
     seen: BTreeSet<String>,
 }
@@ -177,6 +206,52 @@ impl<'a> VolumeMoves<'a> {
     /// The state of a move that is not finished.
     pub fn unfinished(&self) -> Option<String> {
         self.running.first().map(|running| format!("the move of {} is {}", running.group.names(), running.meter.state))
+    }
+
+    /// The PVCs that stay on a node, although drained pods use them.
+    pub fn left_on(&self, node: &str) -> Option<String> {
+        let groups = self.staying.iter().map(|(group, _)| group).filter(|group| group.node == node);
+        let names: Vec<String> = groups.map(ClaimGroup::names).collect();
+
+        (!names.is_empty()).then(|| names.join(" and "))
+    }
+
+    /// Fails if the pods that share volumes with the `drained` ones cannot all leave. The error contains `state`.
+    pub async fn check_shared_volumes(&self, nodes: &[String], drained: &[Pod], state: &str) -> Result<(), CliError> {
+        if drained.iter().all(|pod| claims::of_pod(pod).is_empty()) {
+            return Ok(());
+        }
+
+        let client = &self.connection.client;
+        let all = match client.list::<PersistentVolumeClaim>(&Query::all()).await {
+            Err(ClientError::Denied { .. } | ClientError::Invalid { .. }) => return Ok(()),
+            listed => listed?.items,
+        };
+        let mut pods = Vec::new();
+        for node in nodes {
+            pods.extend(client.list::<Pod>(&Query::all().with_fields(format!("spec.nodeName={node}"))).await?.items);
+        }
+        let budgets = budgets::list(self.connection).await?;
+
+        for group in groups(&Vec::from_iter(&pods), &all) {
+            let users: Vec<&Pod> = drained.iter().filter(|pod| group.is_used_by(pod)).collect();
+            let mut conflicts = budgets::conflicts(&budgets, &users).into_iter();
+            if let Some(conflict) = conflicts.find(BudgetConflict::prevents_move) {
+                let message = format!("the pods of {} cannot leave {}: {conflict}", group.names(), group.node);
+                return Err(CliError::failed(message, format!("{state}; {}", conflict.remedy())));
+            }
+
+            let would_move = !users.is_empty() && !self.leaves_claims && group.host_path_blocker.is_none();
+            let mut others = pods.iter().filter(|pod| users.iter().all(|user| user.uid() != pod.uid()));
+            if would_move && let Some(other) = others.find(|pod| group.is_used_by(pod) && !pod.is_terminating()) {
+                return Err(CliError::failed(
+                    format!("pod {} is not drained, but shares {} with a pod that is", other.key(), group.names()),
+                    format!("{state}; select all these pods, or add --leave-claims"),
+                ));
+            }
+        }
+
+        Ok(())
     }
 
     /// Lists the PVCs on the nodes that will not move, and with `is_dry_run` also those that would. Also finds the PVCs
@@ -232,7 +307,7 @@ impl<'a> VolumeMoves<'a> {
 
         let mut new: Vec<&Pod> = pods.iter().filter(|pod| !self.seen.contains(pod.uid())).collect();
         new.retain(|pod| !claims::of_pod(pod).is_empty() && !self.evicts(pod));
-        new.retain(|pod| !self.staying.iter().any(|group| group.is_used_by(pod)));
+        new.retain(|pod| !self.staying.iter().any(|(group, _)| group.is_used_by(pod)));
         if !self.leaves_claims && !new.is_empty() {
             for group in groups(&new, &self.claims().await?) {
                 self.start(group).await?;
@@ -240,9 +315,33 @@ impl<'a> VolumeMoves<'a> {
             self.seen.extend(new.iter().map(|pod| pod.uid().to_owned()));
         }
 
+        for index in (0..self.staying.len()).rev() {
+            self.resume(index).await?;
+        }
         for index in (0..self.running.len()).rev() {
             self.poll(index).await?;
         }
+        Ok(())
+    }
+
+    /// Moves PVCs after all, if their node responds again. The API server may be faster, for a class with `moveOnDrain`.
+    async fn resume(&mut self, index: usize) -> Result<(), CliError> {
+        let (group, blocker) = &self.staying[index];
+        if *blocker != Blocker::Unreachable || self.blocker(group).await?.is_some() {
+            return Ok(());
+        }
+
+        let group = group.clone();
+        let all = self.claims().await?;
+        let mut nodes = all.iter().filter(|claim| group.contains(claim)).filter_map(PersistentVolumeClaim::node);
+        if let Some(node) = nodes.find(|node| *node != group.node) {
+            print_escaped(&format!("{} moved to {node}\n", group.names()))?;
+        } else {
+            print_note!("node {} responds again, so the data of {} moves after all", group.node, group.names());
+            self.start(group).await?;
+        }
+
+        self.staying.remove(index);
         Ok(())
     }
 
@@ -260,23 +359,24 @@ impl<'a> VolumeMoves<'a> {
     }
 
     /// Why a group cannot leave its node, for example because the node is unreachable ("silent").
-    async fn blocker(&self, group: &ClaimGroup) -> Result<Option<String>, ClientError> {
-        if group.host_path_blocker.is_some() {
-            return Ok(group.host_path_blocker.clone());
+    async fn blocker(&self, group: &ClaimGroup) -> Result<Option<Blocker>, ClientError> {
+        let lasting = |why: &str| Blocker::Lasting(why.to_owned());
+        if let Some(why) = &group.host_path_blocker {
+            return Ok(Some(lasting(why)));
         }
 
         let Some(node) = if_found(self.connection.client.get::<Node>("", &group.node).await)? else {
-            return Ok(Some("the node is deleted".to_owned()));
+            return Ok(Some(lasting("the node is deleted")));
         };
         if node_loss::is_marked_silent(&node) || node_loss::is_shut_down(&node) {
-            return Ok(Some("the node does not respond".to_owned()));
+            return Ok(Some(Blocker::Unreachable));
         }
-        Ok((!node.has_agent()).then(|| "the node has no agent".to_owned()))
+        Ok((!node.has_agent()).then(|| lasting("the node has no agent")))
     }
 
     async fn start(&mut self, group: ClaimGroup) -> Result<(), CliError> {
         if let Some(why) = self.blocker(&group).await? {
-            self.leave(group, &why);
+            self.leave(group, why);
             return Ok(());
         }
 
@@ -284,10 +384,10 @@ impl<'a> VolumeMoves<'a> {
         match operations::start_move(self.connection, &group.namespace, &spec).await {
             Ok(started) => {
                 let meter = ProgressMeter::new(&format!("volumemove/{}", started.metadata.name), false);
-                self.running.push(RunningMove { group, meta: started.metadata, meter });
+                self.running.push(RunningMove { group, meta: started.metadata, meter, unreachable_since: None });
             }
             Err(error) if waiting::is_temporary(&error) => return Err(error.into()),
-            Err(error) => self.leave(group, &error.to_string()),
+            Err(error) => self.leave(group, Blocker::Lasting(error.to_string())),
         }
 
         Ok(())
@@ -302,27 +402,34 @@ impl<'a> VolumeMoves<'a> {
         };
 
         let status = operations::progress(&object);
-        let why_staying = match status.phase {
+        let mut why_staying = match status.phase {
             Phase::Succeeded => {
                 operations::print_warnings(&object);
                 print_escaped(&format!("{} moved to {}\n", group.names(), status.to_node))?;
                 self.running.remove(index);
                 return Ok(());
             }
-            Phase::Failed if status.no_node_fits() => Some(status.message.clone()),
+            Phase::Failed if status.no_node_fits() => Some(Blocker::Lasting(status.message.clone())),
             Phase::Failed => return Err(operations::failure(&object)),
             Phase::Waiting => self.blocker(group).await?,
             Phase::Copying | Phase::Switching | Phase::Starting => None,
         };
 
+        let since = &mut self.running[index].unreachable_since;
+        if why_staying != Some(Blocker::Unreachable) {
+            *since = None;
+        } else if since.get_or_insert_with(Instant::now).elapsed() < STALL_TIMEOUT {
+            why_staying = None;
+        }
+
         match why_staying {
             Some(why) => {
                 // A move that waits for a dead node would block a restore, or a failover to the volume's replica.
                 if status.phase == Phase::Waiting {
-                    operations::delete(self.connection, Kind::VolumeMove, meta).await?;
+                    operations::delete(self.connection, Kind::VolumeMove, object.meta()).await?;
                 }
                 let ended = self.running.remove(index);
-                self.leave(ended.group, &why);
+                self.leave(ended.group, why);
             }
             None => self.running[index].meter.show(&status),
         }
@@ -330,13 +437,20 @@ impl<'a> VolumeMoves<'a> {
         Ok(())
     }
 
-    fn leave(&mut self, group: ClaimGroup, why: &str) {
-        warn(&group, why);
-        self.staying.push(group);
+    fn leave(&mut self, group: ClaimGroup, why: Blocker) {
+        warn(&group, &why);
+        self.staying.push((group, why));
     }
 }
 
-fn warn(group: &ClaimGroup, why: &str) {
+fn warn(group: &ClaimGroup, blocker: &Blocker) {
+    let why = match blocker {
+        Blocker::Lasting(why) => why.as_str(),
+        Blocker::Unreachable => {
+            "the node does not respond. If it returns while it is cordoned, the data of a class with moveOnDrain follows \
+             its pods"
+        }
+    };
     print_warning!("the data of {} stays on {}, and its pods wait for that node: {why}", group.names(), group.node);
 }
 

@@ -174,6 +174,9 @@ pub(crate) fn volume_damage(claim: &PersistentVolumeClaim, data: &DataRecord) ->
     Some(format!("{}. {remedy}", data.volume_damage))
 }
 
+/// What `ReadWriteMany` means for a directory.
+pub(crate) const SHARED_ON_ONE_NODE: &str = "its pods run on one node, move together, and all stop if that node fails";
+
 /// Labelled details on the size and copies of a PVC's node-local directory. Empty for any other kind of PVC.
 pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Time) -> Vec<(&'static str, String)> {
     if !claim.is_directory() {
@@ -205,6 +208,9 @@ fn record_facts(
     }
 
     facts.extend(data.host_paths.as_ref().map(|paths| ("Host paths", paths.absolute().join(", "))));
+    if claim.requests_many_writers() {
+        facts.push(("Shared", SHARED_ON_ONE_NODE.to_owned()));
+    }
     facts.extend(claim.resize_problem().map(|why| ("Size problem", why.to_owned())));
     facts.extend(data.why_held(claim.name()).map(|why| ("Held", why)));
     let standby = match (&data.standby, data.standby_policy()) {
