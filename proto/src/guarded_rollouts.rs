@@ -32,8 +32,10 @@ pub const WATCH: &str = "minipod.dev/release-watch";
 pub const UNHEALTHY_AFTER: &str = "minipod.dev/release-unhealthy-after";
 /// The annotation that asks for [in-place updates](crate::in_place): `true` or `false`.
 pub const IN_PLACE: &str = "minipod.dev/release-in-place";
+/// The annotation that ties containers together in an in-place update: with `app=db`, `app` is replaced whenever `db` is.
+pub const RESTARTS_WITH: &str = "minipod.dev/release-restarts-with";
 /// The annotations that enable and tune guarded rollouts.
-pub const SETTINGS: [&str; 5] = [RELEASE, IGNORES, BACK_WITH_CLAIMS, WATCH, IN_PLACE];
+pub const SETTINGS: [&str; 6] = [RELEASE, IGNORES, BACK_WITH_CLAIMS, WATCH, IN_PLACE, RESTARTS_WITH];
 
 /// The Deployment annotation that holds its [`GuardVerdict`] in JSON. Only the controller can write it.
 pub const RECORD: &str = "minipod.dev/release-record";

@@ -92,6 +92,14 @@ async fn one_container_restarts_and_the_others_keep_running() {
         assert!(!output.status.success() && text(&output.stderr).contains(expected), "{output:?}");
     }
 
+    // As PID 1, `sleep` never gets its stop signal, so there is no shutdown to wait for.
+    let plain = format!("{{name: app, {IMAGE}, command: [sleep, '9000']}}");
+    let spec = format!("{{terminationGracePeriodSeconds: 3600, containers: [{plain}]}}");
+    cluster.create_all(&format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: plain}}\nspec: {spec}")).await;
+    cluster.until_phase("plain", "Running").await;
+    let output = cluster.minictl(&["restart", "plain", "--timeout=2m"]);
+    assert!(output.status.success(), "{output:?}");
+
     // The agent dies while the app stops.
     cluster.exec("web", "native", &["touch", "/v/hold"]).await.expect("a file");
     assert!(cluster.minictl(&["restart", "web", "--wait=false"]).status.success());

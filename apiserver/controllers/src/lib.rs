@@ -45,9 +45,9 @@ mod image_updates;
 mod job;
 mod kept_files;
 mod one_writer;
+mod pod_pool;
 #[cfg(test)]
 mod pods_tests;
-mod pod_pool;
 mod previous_release;
 mod quota;
 #[cfg(test)]

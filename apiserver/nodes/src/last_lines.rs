@@ -16,6 +16,7 @@ use minipod_proto::{
     Kind, Resource,
     annotation_record::RecordError,
     guarded_rollouts::{FailedPod, GuardVerdict},
+    in_place,
     v1::{
         FindRetainedPodsRequest, LogsRequest, ObjectMeta, Pod, RetainedPodLogsRequest, open_stream::Request,
         tunnel_frame::Frame,
@@ -69,7 +70,15 @@ pub(crate) async fn read(
     registry.catch_up().await?;
     let blamed =
         find_blamed(registry, &key)?.ok_or_else(|| ApiError::NotFound { kind: Kind::Pod, key: key.clone() })?;
-    let mut lines = stored(registry, &key).await?.unwrap_or_default();
+    let saved = stored(registry, &key).await?;
+    if let Some(lines) = &saved
+        && is_updated_in_place(registry, &key)
+    {
+        // The node may already run another version of the container.
+        return Ok(lines.clone().into());
+    }
+
+    let mut lines = saved.unwrap_or_default();
     if lines.is_empty() {
         lines = of_node(registry, tunnels, &key, &blamed.container).await;
     }
@@ -86,6 +95,11 @@ pub(crate) async fn read(
     }
 
     Ok(lines.into())
+}
+
+fn is_updated_in_place(registry: &Registry, key: &str) -> bool {
+    let object = ClusterView::get(&*registry.cache, Kind::Pod, key);
+    object.is_some_and(|object| object.as_pod().is_some_and(|pod| pod.spec().in_place_update().is_some()))
 }
 
 /// Reads the last lines from the logs that a node has retained.
@@ -154,6 +168,9 @@ async fn stored(registry: &Registry, key: &str) -> Result<Option<Vec<u8>>, ApiEr
 pub async fn of_node(registry: &Registry, tunnels: &Tunnels, key: &str, container: &str) -> Vec<u8> {
     let object = ClusterView::get(&*registry.cache, Kind::Pod, key);
     let Some(pod) = object.as_ref().and_then(|object| object.as_pod()) else { return Vec::new() };
+    if in_place::is_pending(pod) {
+        return Vec::new();
+    }
     let deadline = Instant::now() + NODE_TIMEOUT;
 
     // The container may restart at any moment. If it has a previous run, that run shows the failure.

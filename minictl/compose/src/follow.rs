@@ -21,7 +21,7 @@ use minipod_client::Query;
 use minipod_compose::PlannedUpload;
 use minipod_diagnosis::{Context, Diagnosis, diagnose};
 use minipod_proto::guarded_rollouts::{GuardVerdict, RolloutPhase};
-use minipod_proto::v1::{LogsRequest, Object};
+use minipod_proto::v1::{LogsRequest, Object, Pod};
 use minipod_proto::{Kind, Resource};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -30,7 +30,7 @@ pub use self::writer::ProjectWriter;
 use super::changes::{ServiceGroup, has_no_replicas};
 use super::handover::{Handover, last_good_revision};
 use super::stages::{self, AppliedGroup, GroupStage, WatchedProject};
-use super::stored;
+use super::{exits, stored};
 
 /// How many log lines `up` shows for a failed container.
 const LAST_LINES: i64 = 20;
@@ -46,6 +46,9 @@ struct GroupInProgress<'a> {
     /// When it was written. For a Job, since when it has been blocked.
     since: Instant,
     handover: Handover<'a>,
+    /// The pods from before the write whose exited containers have not been started. A change may lead back to their
+    /// revision, as when a broken file is mended, and then no rollout starts them.
+    earlier_pods: Vec<Pod>,
 }
 
 impl ProjectWriter<'_> {
@@ -171,7 +174,9 @@ impl ProjectWriter<'_> {
 
         let handover = Handover::decide(group, last_good, self.stored)?;
         let applied = self.apply_group(group, &handover, project).await?;
-        Ok(GroupInProgress { applied, since: Instant::now(), handover })
+        let is_open = !group.is_job() && applied.started.is_empty();
+        let earlier_pods = if is_open { project.pods_of(&applied.workload).cloned().collect() } else { Vec::new() };
+        Ok(GroupInProgress { applied, since: Instant::now(), handover, earlier_pods })
     }
 
     /// Returns the stage of a written group, and writes its held objects when their time has come.
@@ -181,6 +186,10 @@ impl ProjectWriter<'_> {
         progress: &mut GroupInProgress<'_>,
         project: &WatchedProject,
     ) -> GroupStage {
+        if let Err(error) = self.start_kept_pods(progress, project).await {
+            return GroupStage::Failed(error.message_with_causes());
+        }
+
         let stage = stages::after_apply(&progress.applied, progress.since.elapsed(), project);
         if group.is_job() && !matches!(stage, GroupStage::Blocked(_)) {
             progress.since = Instant::now();
@@ -200,6 +209,23 @@ impl ProjectWriter<'_> {
             GroupStage::Done(_) if has_no_replicas(workload) => GroupStage::Done(NO_REPLICAS),
             stage => stage,
         }
+    }
+
+    /// Starts the exited containers of the [earlier pods](GroupInProgress::earlier_pods) that the chosen revision keeps.
+    async fn start_kept_pods(
+        &self,
+        progress: &mut GroupInProgress<'_>,
+        project: &WatchedProject,
+    ) -> Result<(), CliError> {
+        if progress.earlier_pods.is_empty() {
+            return Ok(());
+        }
+        let Some(set) = stages::chosen_set(&progress.applied, project) else { return Ok(()) };
+
+        let earlier = std::mem::take(&mut progress.earlier_pods);
+        let kept = earlier.iter().filter(|pod| pod.meta().controller().is_some_and(|owner| owner.name == set));
+        progress.applied.started = exits::start_exited(self.connection, &Vec::from_iter(kept)).await?;
+        Ok(())
     }
 
     /// Adds the current events, if they arrive quickly. Only events report a failed mount or probe.

@@ -1,13 +1,48 @@
-//! Decides what `up` restarts without a change in the files: for `--force-recreate`, or to retry a failed rollout.
+//! Decides what `up` restarts without a change in the files: for `--force-recreate`, to retry a failed rollout, or
+//! to override an undo.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use minictl_core::connection::Connection;
+use minictl_core::error::{CliError, if_found};
 use minictl_core::rollouts;
-use minipod_proto::guarded_rollouts::GuardSettings;
+use minipod_api_types::revision_choice::has_same_content;
+use minipod_api_types::revision_record::RevisionRecord;
+use minipod_proto::guarded_rollouts::{GuardSettings, GuardVerdict};
 use minipod_proto::in_place::{RESTART_PREFIX, RETRIED_AT};
 use minipod_proto::v1::{MicroTime, Object, Time};
 use minipod_proto::{Kind, templates};
 use serde_json::{Value as Json, json};
+
+/// The annotation of a ReplicaSet that was rolled out more than once.
+const REVISION_HISTORY: &str = "deployment.kubernetes.io/revision-history";
+
+/// Whether an undo has brought back other content than that of the `present` ConfigMaps and Secrets. Unlike a template,
+/// applying them again does not override it.
+pub async fn runs_earlier_content(
+    connection: &Connection,
+    workload: &Object,
+    sets: &[Object],
+    present: &[Object],
+) -> Result<bool, CliError> {
+    let Some(verdict) = GuardVerdict::of(workload.meta())? else { return Ok(false) };
+    let running = sets.iter().find(|set| set.meta().name == verdict.set);
+    let Some(set) = running.filter(|set| set.meta().annotations.contains_key(REVISION_HISTORY)) else {
+        return Ok(false);
+    };
+
+    for (source, copy) in RevisionRecord::of(set)?.copy_names() {
+        let is_source = |object: &&Object| object.kind_of() == Some(source.kind) && object.meta().name == source.name;
+        let Some(original) = present.iter().find(is_source) else { continue };
+
+        let copy = if_found(connection.client.get_object(source.kind, &set.meta().namespace, &copy).await)?;
+        if copy.is_some_and(|copy| !has_same_content(Some(original), Some(&copy))) {
+            return Ok(true);
+        }
+    }
+
+    Ok(false)
+}
 
 /// Whether the workload has several services, which are replaced one by one.
 pub fn updates_in_place(workload: &Object) -> bool {

@@ -279,6 +279,25 @@ fn of_job(job: &Object, pods: &[&Pod], project: &WatchedProject, blocked_for: Du
     }
 }
 
+/// Whether a Deployment's status is about what `up` has written.
+fn is_seen(deployment: &Object, applied: &AppliedGroup) -> bool {
+    let generation = deployment.meta().generation;
+
+    generation >= applied.workload.meta().generation
+        && Deployment::of(deployment).status.observed_generation >= generation
+        && !guarded_rollout::awaits_changes(deployment)
+        && !guarded_rollout::has_pending_request(deployment.meta())
+        && applied.needs.iter().all(|source| guarded_rollout::has_seen(deployment, source))
+}
+
+/// The ReplicaSet that an applied group is to run. `None` until its controller has chosen one.
+pub fn chosen_set(applied: &AppliedGroup, project: &WatchedProject) -> Option<String> {
+    let deployment = project.deployments.by_name.get(&applied.workload.meta().name)?;
+    let verdict = GuardVerdict::of(deployment.meta()).ok()??;
+
+    is_seen(deployment, applied).then_some(verdict.set)
+}
+
 fn of_deployment(object: &Object, applied: &AppliedGroup, pods: &[&Pod], waited: Duration) -> GroupStage {
     let phase = match GuardVerdict::of(object.meta()) {
         Ok(verdict) => verdict.map(|verdict| verdict.phase),
@@ -286,11 +305,7 @@ fn of_deployment(object: &Object, applied: &AppliedGroup, pods: &[&Pod], waited:
     };
 
     let Deployment { spec, status, .. } = Deployment::of(object);
-    let is_seen = status.observed_generation >= object.meta().generation
-        && !guarded_rollout::awaits_changes(object)
-        && !guarded_rollout::has_pending_request(object.meta())
-        && applied.needs.iter().all(|source| guarded_rollout::has_seen(object, source));
-    if !is_seen {
+    if !is_seen(object, applied) {
         return GroupStage::Starting("starts".to_owned());
     }
 

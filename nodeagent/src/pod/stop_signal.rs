@@ -2,6 +2,10 @@
 
 use std::fs;
 
+/// The grace period of a container that never learns of its stop while its pod goes on. It only has to finish its last
+/// requests, and the clients wait meanwhile.
+pub const GRACE_WITHOUT_SHUTDOWN_MS: u64 = 5_000;
+
 /// Whether one of a container's processes is a PID 1 that does not receive this signal. Blocks.
 #[must_use]
 pub fn is_discarded(signal: i32, pids: &[u32]) -> bool {

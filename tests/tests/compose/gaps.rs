@@ -210,3 +210,52 @@ async fn a_change_to_one_service_of_a_shared_network_leaves_the_others_running()
     assert_eq!(pod_and_restarts(), before);
     cluster.local.stop().expect("taken down");
 }
+
+/// Three services in one pod. Only `follower` restarts with `app`.
+fn project_with_mode(mode: &str) -> String {
+    format!(
+        r#"name: modes
+x-common: &common
+  image: minipod.local/busybox
+  command: [sh, -c, 'trap exit TERM; echo started; sleep 1000 & wait']
+services:
+  follower:
+    <<: *common
+    network_mode: service:app
+    depends_on: {{app: {{condition: service_started, restart: true}}}}
+  app:
+    <<: *common
+    environment: {{MODE: {mode}}}
+    deploy: {{update_config: {{monitor: 1s}}}}
+  idle:
+    <<: *common
+    network_mode: service:app
+"#
+    )
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn up_restarts_dependents_in_a_shared_network_and_overrides_an_undo() {
+    let cluster = Cluster::start(&[("a", "1Gi")]).await;
+    let shell = Shell::new(&cluster);
+    let compose = |words: &str| shell.run(&format!("MINIPOD_ENGINE=none minictl compose {words}"));
+    let up = |mode: &str| {
+        shell.save("compose.yaml", &project_with_mode(mode));
+        compose("up").expect("up");
+    };
+    let mode = || compose("exec -T app sh -c 'echo $MODE'").unwrap_or_default();
+    let restarts = |container: &str| {
+        let count = format!("{{.items[0].status.containerStatuses[?(@.name==\"{container}\")].restartCount}}");
+        shell.output_of(&format!("minictl get pods -n modes -o 'jsonpath={count}'")).trim().to_owned()
+    };
+
+    up("first");
+    up("second");
+    assert_eq!([restarts("follower"), restarts("idle")], ["1", "0"]);
+
+    shell.output_of("minictl rollout undo deployment/app -n modes");
+    wait::until_true("the first mode again", || mode() == "first\n").await;
+    up("second");
+    assert_eq!(mode(), "second\n");
+    cluster.local.stop().expect("taken down");
+}

@@ -76,7 +76,8 @@ async fn old_pods_serve_through_a_failed_port_change_and_down_keeps_the_order() 
     shell.output_of("minictl rollout undo deployment/web -n shop");
     wait::until_true("the first version again", || shell.run(&fetch).is_ok_and(|page| page == "80\n")).await;
     compose("up");
-    assert_eq!(wait::blocking("the new version again", || shell.run(&fetch)), "90\n");
+    // That revision has served, so no observation gives the node's rules the time to follow.
+    wait::until_true("the new version again", || shell.run(&fetch).is_ok_and(|page| page == "90\n")).await;
     assert!(compose("ps web").contains("8080->90/tcp"));
     shell.output_of("minictl exec deployment/app -n shop -- rm -f /out/saved");
 

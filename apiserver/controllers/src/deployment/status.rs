@@ -46,7 +46,11 @@ pub(super) fn write(
     let limits = &facts.limits;
     let release = facts.release.as_ref();
     let is_released = release.is_none_or(|release| release.phase() == RolloutPhase::Released);
-    let all: i64 = sets.iter().map(|set| set.status().replicas).sum();
+    let mut all: i64 = sets.iter().map(|set| set.status().replicas).sum();
+    if facts.method.is_in_place() {
+        // For a moment, a pod that has moved is in the statuses of both its ReplicaSets.
+        all = all.min(limits.replicas);
+    }
     let wanted: i64 = sets.iter().map(|set| set.spec().replicas).sum();
     let ready: i64 = (0..sets.len()).map(|index| facts.counts(sets, index).ready).sum();
     let available: i64 = (0..sets.len()).map(|index| facts.counts(sets, index).available).sum();

@@ -5,14 +5,20 @@ use minipod_api_types::{
     rollout_sources::SourceTable,
 };
 use minipod_decisions::in_place::{ContainerChanges, FixedField, RevisionContent};
-use minipod_proto::{Kind, manifest, v1::Pod};
+use minipod_proto::{Kind, guarded_rollouts::RESTARTS_WITH, manifest, v1::Pod};
 
 use super::references::references_in;
 use crate::{owner::StoredDocument, pods::normalized_template};
 
 /// What changes for a pod that moves from the ReplicaSet `old` to `new`.
 pub(crate) fn changes_between(old: &StoredDocument, new: &StoredDocument) -> Result<ContainerChanges, FixedField> {
-    content_of(old)?.changes_to(&content_of(new)?)
+    let content = content_of(new)?;
+    let mut changes = content_of(old)?.changes_to(&content)?;
+    if let Some(rules) = new.meta().annotations.get(RESTARTS_WITH) {
+        changes.add_dependents(rules, content.pod.spec());
+    }
+
+    Ok(changes)
 }
 
 fn content_of(set: &StoredDocument) -> Result<RevisionContent, FixedField> {

@@ -101,10 +101,26 @@ impl RevisionContent {
 }
 
 impl ContainerChanges {
-    /// Whether one of the containers mounts a PVC or a host path of this pod.
+    /// Whether one of the containers can write to a PVC or a host path of this pod.
     pub fn touches_data(&self, spec: &PodSpec) -> bool {
         let containers = spec.all_containers().filter(|container| self.containers.contains(&container.name));
-        containers.flat_map(used_volumes).filter_map(|name| volume(spec, name)).any(holds_data)
+        containers.flat_map(writable_volumes).filter_map(|name| volume(spec, name)).any(holds_data)
+    }
+
+    /// Adds the containers that restart with a changed one. `rules` is a list such as `app=db,worker=app`.
+    pub fn add_dependents(&mut self, rules: &str, spec: &PodSpec) {
+        let is_replaceable = |name: &str| {
+            spec.containers.iter().any(|app| app.name == name)
+                || spec.container(name).is_some_and(Container::is_sidecar)
+        };
+        let rules =
+            || rules.split(',').filter_map(|rule| rule.split_once('=')).filter(|(name, _)| is_replaceable(name));
+
+        while let Some((dependent, _)) =
+            rules().find(|(dependent, cause)| self.containers.contains(*cause) && !self.containers.contains(*dependent))
+        {
+            self.containers.insert(dependent.to_owned());
+        }
     }
 
     /// The containers, as the object of a sentence.
@@ -272,6 +288,11 @@ fn changed_volumes(old: &PodSpec, new: &PodSpec) -> BTreeSet<String> {
 
 fn used_volumes(container: &Container) -> impl Iterator<Item = &str> {
     let mounts = container.volume_mounts.iter().map(|mount| mount.name.as_str());
+    mounts.chain(container.volume_devices.iter().map(|device| device.name.as_str()))
+}
+
+fn writable_volumes(container: &Container) -> impl Iterator<Item = &str> {
+    let mounts = container.volume_mounts.iter().filter(|mount| !mount.read_only).map(|mount| mount.name.as_str());
     mounts.chain(container.volume_devices.iter().map(|device| device.name.as_str()))
 }
 

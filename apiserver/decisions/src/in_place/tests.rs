@@ -80,11 +80,26 @@ fn a_moved_tag_changes_the_containers_that_run_it() {
     assert_eq!(outcome(&pinned("setup", "1"), &pinned("setup", "2")), "the image setup");
 }
 
+fn changes_of(container: &str) -> ContainerChanges {
+    ContainerChanges { containers: [container.to_owned()].into(), ..Default::default() }
+}
+
 #[test]
-fn only_a_container_with_a_volume_touches_data() {
-    let spec = pod(template()).spec().clone();
-    let changes = |name: &str| ContainerChanges { containers: [name.to_owned()].into(), ..Default::default() };
-    assert_eq!(["proxy", "app"].map(|name| changes(name).touches_data(&spec)), [false, true]);
+fn only_a_container_that_writes_to_a_volume_touches_data() {
+    let mut spec = pod(template()).spec().clone();
+    assert_eq!(["proxy", "app"].map(|name| changes_of(name).touches_data(&spec)), [false, true]);
+
+    spec.containers[1].volume_mounts[0].read_only = true;
+    assert!(!changes_of("app").touches_data(&spec));
+}
+
+#[test]
+fn dependents_restart_with_their_dependency() {
+    for (changed, expected) in [("vpn", "only the containers app, proxy, vpn"), ("proxy", "only container proxy")] {
+        let mut changes = changes_of(changed);
+        changes.add_dependents("proxy=app,app=vpn,setup=vpn,absent=vpn", pod(template()).spec());
+        assert_eq!(changes.describe(), expected);
+    }
 }
 
 /// The pod of a ReplicaSet whose app and site have these versions.
@@ -140,7 +155,7 @@ fn a_resize_is_kept_and_another_difference_from_admission_needs_a_new_pod() {
     let revision = PodRevision {
         target: ObjectRef::of(&Object::from(stored.clone())),
         owner: "a".to_owned(),
-        changes: ContainerChanges { containers: ["app".to_owned()].into(), ..Default::default() },
+        changes: changes_of("app"),
         wanted: wanted.clone(),
     };
 

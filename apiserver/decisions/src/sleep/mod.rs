@@ -83,13 +83,18 @@ pub struct SleepEffect {
 impl SleepEffect {
     /// The effect on the pods of a Deployment or a StatefulSet.
     pub fn of(workload: &StoredDocument, view: &dyn ClusterView) -> SleepEffect {
+        SleepEffect::on_pods_of(workload, workload, view)
+    }
+
+    /// `pod_owner` is the `workload` itself, or one of its ReplicaSets.
+    fn on_pods_of(pod_owner: &StoredDocument, workload: &StoredDocument, view: &dyn ClusterView) -> SleepEffect {
         let Some(Settings { after_s, depth, .. }) = settings_of(workload.meta()) else { return SleepEffect::default() };
         let state = Sleeping::of(workload.status_json()).map_or(State::RollingOut, |it| it.state);
         if state == State::Refused {
             return SleepEffect::default();
         }
 
-        let ports = services::target_ports(workload, view);
+        let ports = services::target_ports(pod_owner, view);
         // With `Stop`, the controller itself honors a keep-awake request (`Hold`), and the node speeds up only the
         // start of a pod whose `after_seconds` is set.
         let may_sleep =
@@ -114,7 +119,8 @@ impl SleepEffect {
             let found = view.get(Kind::Deployment, &set.key_of(&owner.name))?;
             (found.meta().uid == owner.uid && settings_of(found.meta()).is_some()).then_some(found)
         });
-        deployment.and_then(StoredDocument::of).map(|deployment| SleepEffect::of(&deployment, view)).unwrap_or_default()
+        let deployment = deployment.and_then(StoredDocument::of);
+        deployment.map(|deployment| SleepEffect::on_pods_of(set, &deployment, view)).unwrap_or_default()
     }
 
     /// Gives a new pod its annotation.

@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 
 use minipod_api_types::{Protocol, Service, TypedObject};
 use minipod_proto::{
-    Resource,
-    guarded_rollouts::GuardVerdict,
+    Kind, Resource,
     sleep::{CannotWake, Depth, Settings, Sleeping, State},
     v1::Pod,
 };
@@ -70,15 +69,15 @@ pub fn workloads_of(service: &TypedObject<Service>, view: &dyn ClusterView) -> V
     sleep_enabled.filter(|workload| selects(service, workload)).collect()
 }
 
-/// The TCP ports of a workload's pods that its Services target.
+/// The TCP ports of a workload's pods that its Services target. A ReplicaSet may have kept a former target port.
 pub(super) fn target_ports(workload: &StoredDocument, view: &dyn ClusterView) -> Vec<u16> {
     let Some(pod) = consumers::first_pod_of(&workload.object, view) else { return Vec::new() };
-    let stable = GuardVerdict::of(workload.meta()).ok().flatten().map(|verdict| verdict.stable);
+    let set = (workload.kind == Kind::ReplicaSet).then_some(workload.meta().name.as_str());
 
     let mut numbers = BTreeSet::new();
     for service in services_of(workload, view) {
         for port in service.spec.ports.iter().filter(|port| port.protocol == Protocol::TCP) {
-            let target = target_ports::of_revision(service.meta(), port, &pod, stable.as_deref(), view);
+            let target = target_ports::of_revision(service.meta(), port, &pod, set, view);
             numbers.extend(target.ok().flatten().and_then(|target| u16::try_from(target.port?).ok()));
         }
     }

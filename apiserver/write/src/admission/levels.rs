@@ -4,7 +4,7 @@
 use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::target_ports;
-use minipod_proto::{Kind, planned_gaps};
+use minipod_proto::{Kind, in_place, planned_gaps};
 use serde_json::Value as Json;
 
 use crate::{
@@ -21,6 +21,10 @@ pub const GATED_FEATURES: &[GatedFeature] = &[
         feature: Feature::Field { definition: "VolumeMoveSpec.wholeApp", paths: &["spec.wholeApp"] },
     },
     GatedFeature { level: 2, feature: Feature::Field { definition: "VolumeRestoreSpec.path", paths: &["spec.path"] } },
+    GatedFeature {
+        level: in_place::LEVEL,
+        feature: Feature::Field { definition: "PodAdditions.inPlaceUpdate", paths: &[] },
+    },
     GatedFeature { level: planned_gaps::LEVEL, feature: Feature::Annotation(planned_gaps::ANNOTATION) },
     GatedFeature { level: target_ports::LEVEL, feature: Feature::Annotation(target_ports::TARGET_PORTS) },
 ];

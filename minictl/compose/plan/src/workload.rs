@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, time::Duration};
 use minipod_compose_file::RestartRule;
 use minipod_proto::{
     Kind, fill,
-    guarded_rollouts::{BACK_WITH_CLAIMS, GUARDED, IN_PLACE, RELEASE, WATCH},
+    guarded_rollouts::{BACK_WITH_CLAIMS, GUARDED, IN_PLACE, RELEASE, RESTARTS_WITH, WATCH},
     sleep::{self, Depth},
 };
 use serde_json::{Value, json};
@@ -125,6 +125,7 @@ fn deployment(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &PodDraft, is
     let starts_first = deploy.update_order.as_ref().is_some_and(|order| order.value == "start-first");
     if group.members.len() > 1 && (!starts_first || pod.is_exclusive) {
         annotations.insert(IN_PLACE, "true".to_owned());
+        annotations.extend(restart_rules(group).map(|rules| (RESTARTS_WITH, rules)));
     }
 
     let asks_for_rollback = deploy.update_failure_action.as_ref().is_some_and(|action| action.value == "rollback");
@@ -173,6 +174,24 @@ fn deployment(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &PodDraft, is
     }
 
     json!({"metadata": {"annotations": annotations}, "spec": spec})
+}
+
+/// The entries of `depends_on` with `restart: true` that are about services of the same pod. An implied entry does
+/// not count: the shared namespaces belong to the pod, and outlast their service.
+fn restart_rules(group: &ServiceGroup) -> Option<String> {
+    let mut rules = Vec::new();
+    for member in &group.members {
+        let causes = group.members.iter().filter(|other| {
+            member
+                .service
+                .depends_on
+                .get(other.name)
+                .is_some_and(|entry| entry.value.restart && !entry.value.is_implied)
+        });
+        rules.extend(causes.map(|cause| format!("{}={}", member.id, cause.id)));
+    }
+
+    (!rules.is_empty()).then(|| rules.join(","))
 }
 
 fn strategy(draft: &mut ProjectDraft, leader: &PodMember, pod: &PodDraft) -> Value {

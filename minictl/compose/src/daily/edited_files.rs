@@ -1,5 +1,5 @@
 //! Tells the user of `start`, `restart` and `exec` when an edit of a mounted file does not arrive, or breaks its
-//! service. These commands have no rollout that would notice.
+//! service. These commands have no rollout that would notice. For `up`, it finds the directories that were replaced.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -7,21 +7,23 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use minictl_core::connection::Connection;
 use minictl_core::console::print_warning;
+use minictl_core::container_states::status_of;
 use minictl_core::error::CliError;
 use minictl_core::view::text;
 use minictl_core::volumes::engine::on_this_node;
 use minictl_core::waiting::{self, WatchedObjects};
 use minipod_compose::data_decision::mounted_paths;
-use minipod_compose::{object_name, real_files};
+use minipod_compose::object_name;
+use minipod_compose::real_files::{self, RealFile};
 use minipod_proto::guarded_rollouts::{DEFAULT_WATCH_S, GuardSettings};
 use minipod_proto::v1::{Object, Pod};
-use minipod_proto::{Kind, templates};
+use minipod_proto::{Kind, Resource, templates};
 
 use super::containers::replicas_of;
 use super::deployed::DeployedProject;
 use super::stopped::is_job;
 use crate::data::{is_copy_outdated, snapshots};
-use crate::exits::{DockerState, state_of};
+use crate::exits::{DockerState, RequestedStart, start_again, state_of};
 use crate::project::ThisMachine;
 use crate::stored;
 
@@ -112,19 +114,10 @@ fn failure_code(file: &EditedFile<'_>, pods: &WatchedObjects) -> Option<i32> {
     })
 }
 
-/// Warns about each real file that was replaced after a container's start. The container's mount keeps the old inode.
+/// Warns about each real file that was replaced after a container's start.
 pub async fn warn_of_replaced(connection: &Connection, project: &DeployedProject, pod: &Pod, container: &str) {
-    let (DockerState::Running { since, .. } | DockerState::Paused { since }) = state_of(pod, container) else { return };
-    let connection = connection.in_namespace(&project.namespace);
-
     for file in real_files::of_pod(pod).into_iter().filter(|file| file.container == container) {
-        if creation_time_ms(file.path).is_none_or(|created| created < since.unix_ms() + START_TIME_PRECISION_MS) {
-            continue;
-        }
-
-        let directory = file.path.parent().unwrap_or(file.path);
-        let located = on_this_node(&connection, directory, pod.node_name()).await;
-        if located.is_some_and(|(node, _)| pod.node_name() == Some(node.as_str())) {
+        if is_replaced(connection, pod, &file).await {
             print_warning!(
                 "{} was replaced, as some editors do, so the container still has the old one. To give it the new one: \
                  minictl compose restart {}",
@@ -133,6 +126,42 @@ pub async fn warn_of_replaced(connection: &Connection, project: &DeployedProject
             );
         }
     }
+}
+
+/// Restarts the containers whose mounted directory was replaced by one with the same files. Theirs may be empty now.
+pub async fn restart_with_replaced_directories(
+    connection: &Connection,
+    pods: &[&Pod],
+) -> Result<Vec<RequestedStart>, CliError> {
+    let mut starts = Vec::new();
+    for pod in pods {
+        let mut containers = BTreeSet::new();
+        for file in real_files::of_pod(pod) {
+            if file.path.is_dir() && is_replaced(connection, pod, &file).await {
+                containers.insert(file.container);
+            }
+        }
+
+        for status in containers.into_iter().filter_map(|container| status_of(pod, container)) {
+            starts.push(start_again(connection, pod, status).await?);
+        }
+    }
+
+    Ok(starts)
+}
+
+/// Whether the path has another inode than the running container's mount.
+async fn is_replaced(connection: &Connection, pod: &Pod, file: &RealFile<'_>) -> bool {
+    let (DockerState::Running { since, .. } | DockerState::Paused { since }) = state_of(pod, file.container) else {
+        return false;
+    };
+    if creation_time_ms(file.path).is_none_or(|created| created < since.unix_ms() + START_TIME_PRECISION_MS) {
+        return false;
+    }
+
+    let directory = file.path.parent().unwrap_or(file.path);
+    let located = on_this_node(&connection.in_namespace(pod.namespace()), directory, pod.node_name()).await;
+    located.is_some_and(|(node, _)| pod.node_name() == Some(node.as_str()))
 }
 
 /// `None` if the path is missing, or its file system has no creation times.

@@ -23,6 +23,7 @@ mod stopped;
 #[cfg(test)]
 pub mod tests;
 
+pub use edited_files::restart_with_replaced_directories;
 pub use run_pods::{RUN_LABEL, list_runs, remove_runs};
 pub use scaling::{UpScaleArgs, anonymous_volumes, apply_scale};
 pub use start_faults::until_lasting_fault;

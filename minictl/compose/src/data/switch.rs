@@ -84,6 +84,14 @@ impl<'a> Switcher<'a> {
         // A project that has only real files can leave a lost node, because any checkout has their copies.
         if !switch.copies.is_empty() {
             self.check_node_has_answered()?;
+            let refusal = &self.survey.mount_refusal;
+            if !refusal.is_empty() {
+                let message = format!("cannot read {} on node {node}: {refusal}", directory.display());
+                return Err(CliError::failed(
+                    message,
+                    "allow host paths in the namespace until the upload has finished",
+                ));
+            }
             if !self.survey.situation.is_at(node, directory) {
                 let message = format!("the project's data is in {} on node {node}", directory.display());
                 return Err(CliError::failed(message, "run the command there"));

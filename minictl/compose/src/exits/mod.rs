@@ -5,5 +5,5 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-pub use start::{RequestedStart, start_exited};
+pub use start::{RequestedStart, start_again, start_exited};
 pub use state::{DockerState, Health, state_of};

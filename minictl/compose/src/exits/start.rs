@@ -7,7 +7,7 @@ use minictl_core::error::CliError;
 use minictl_core::view::text;
 use minipod_proto::Resource;
 use minipod_proto::container_exits::final_exit;
-use minipod_proto::v1::{Pod, RestartContainerRequest};
+use minipod_proto::v1::{ContainerStatus, Pod, RestartContainerRequest};
 
 /// A start that a node has accepted. The pod's status may not show it yet.
 #[derive(Debug, Clone)]
@@ -31,23 +31,32 @@ pub async fn start_exited(connection: &Connection, pods: &[&Pod]) -> Result<Vec<
     let mut starts = Vec::new();
     for pod in pods {
         for status in pod.status().container_statuses.iter().filter(|status| final_exit(pod, status).is_some()) {
-            let request = RestartContainerRequest {
-                namespace: pod.namespace().to_owned(),
-                pod: pod.name().to_owned(),
-                container: status.name.clone(),
-                container_id: status.container_id.clone(),
-                grace_period_seconds: None,
-            };
-            connection.client.restart_container(request).await?;
-            print_progress!("pod/{} container {} started again", text::line(pod.name()), text::line(&status.name));
-
-            starts.push(RequestedStart {
-                pod_uid: pod.uid().to_owned(),
-                container: status.name.clone(),
-                restart_count: status.restart_count,
-            });
+            starts.push(start_again(connection, pod, status).await?);
         }
     }
 
     Ok(starts)
+}
+
+/// Starts one container, after it has stopped if it is running.
+pub async fn start_again(
+    connection: &Connection,
+    pod: &Pod,
+    status: &ContainerStatus,
+) -> Result<RequestedStart, CliError> {
+    let request = RestartContainerRequest {
+        namespace: pod.namespace().to_owned(),
+        pod: pod.name().to_owned(),
+        container: status.name.clone(),
+        container_id: status.container_id.clone(),
+        grace_period_seconds: None,
+    };
+    connection.client.restart_container(request).await?;
+    print_progress!("pod/{} container {} started again", text::line(pod.name()), text::line(&status.name));
+
+    Ok(RequestedStart {
+        pod_uid: pod.uid().to_owned(),
+        container: status.name.clone(),
+        restart_count: status.restart_count,
+    })
 }

@@ -20,7 +20,7 @@ use super::super::closing::PortClosing;
 use super::super::context::UpContext;
 use super::super::handover::Handover;
 use super::super::pins::WorkloadPins;
-use super::super::restart::{restart_patch, updates_in_place};
+use super::super::restart::{restart_patch, runs_earlier_content, updates_in_place};
 use super::super::stages::{AppliedGroup, WatchedProject};
 use super::super::{daily, exits, stored};
 
@@ -125,7 +125,9 @@ impl<'a> ProjectWriter<'a> {
         let chosen = self.pins.get(&workload.meta().name).filter(|chosen| !chosen.pins.is_empty());
         let has_new_versions = chosen.is_some_and(|chosen| chosen.are_new);
         // The cause of a failure may be outside the file, so the same rollout is retried.
-        let is_retry = project.has_failed(&workload) && !has_new_versions;
+        let is_retry = !has_new_versions
+            && (project.has_failed(&workload)
+                || (is_same && runs_earlier_content(self.connection, &workload, &self.sets, &needs).await?));
 
         let mut started = Vec::new();
         // In place, a change alone would leave some of the forced containers running.
@@ -134,6 +136,7 @@ impl<'a> ProjectWriter<'a> {
         } else if is_same && !has_new_versions {
             let pods: Vec<&Pod> = project.pods_of(&workload).collect();
             started = exits::start_exited(self.connection, &pods).await?;
+            started.extend(daily::restart_with_replaced_directories(self.connection, &pods).await?);
         }
 
         Ok(AppliedGroup { workload, needs, started })

@@ -15,12 +15,10 @@ use crate::pod::execute::OldContainer;
 use crate::pod::plan::Plan;
 use crate::pod::plan::in_place::{begin_revision, due_to_stop};
 use crate::pod::plan::model::{Kind, PendingKill, REPLACED, Step};
+use crate::pod::stop_signal::GRACE_WITHOUT_SHUTDOWN_MS;
 
 /// How often the worker checks whether the new containers listen.
 const CHECK_MS: u64 = 50;
-/// The grace period of a container that never learns of its stop. It only has to finish its last requests, and the
-/// clients wait meanwhile.
-const GRACE_WITHOUT_SHUTDOWN_MS: u64 = 5_000;
 
 /// The state of an update that does not survive the agent.
 #[derive(Default)]

@@ -150,7 +150,7 @@ impl Worker {
         }))
     }
 
-    fn stop_signal_of(&self, container: &str) -> i32 {
+    pub(super) fn stop_signal_of(&self, container: &str) -> i32 {
         let process = self.record.containers.get(container).and_then(|record| record.process.as_ref());
         process.map(|process| process.stop_signal).filter(|signal| *signal > 0).unwrap_or(libc::SIGTERM)
     }
@@ -182,7 +182,6 @@ impl Worker {
 mod tests {
     use super::Reaction::{Closed, Handled, Ignored};
     use super::Stage::{Serving, Signalled, Unneeded, Withdrawn};
-    use super::*;
 
     #[test]
     fn a_lingering_pod_serves_between_its_stop_signal_and_its_withdrawal() {

@@ -1,6 +1,7 @@
 //! Handles requests to the worker, the task that runs one pod: to confirm its status, and to restart a container. The
 //! response follows once the resulting status is in the outbox.
 
+use minipod_podshim::cgroup::Cgroups;
 use minipod_proto::container_id::{self, SCHEME};
 use minipod_proto::v1::ContainerRestartStart;
 use tonic::Status;
@@ -12,6 +13,7 @@ use crate::pod::plan::backoff::forget;
 use crate::pod::plan::exits;
 use crate::pod::plan::model::{Image, PendingKill, RESTARTED};
 use crate::pod::state::{WorkerAction, WorkerRequest};
+use crate::pod::stop_signal::{GRACE_WITHOUT_SHUTDOWN_MS, is_discarded};
 
 impl Worker {
     pub(super) fn handle_request(&mut self, request: WorkerRequest) {
@@ -65,9 +67,12 @@ impl Worker {
         }
 
         let is_running = self.observed.is_live(&name);
-        let grace_ms = start.grace_period_seconds.map_or(self.spec.grace_ms, |seconds| u64::from(seconds) * 1_000);
+        let mut grace_ms = start.grace_period_seconds.map_or(self.spec.grace_ms, |seconds| u64::from(seconds) * 1_000);
         if is_running {
             self.begin_restart_drain(grace_ms);
+            if start.grace_period_seconds.is_none() && self.never_learns_of_stop(&name) {
+                grace_ms = grace_ms.min(GRACE_WITHOUT_SHUTDOWN_MS);
+            }
         }
 
         let observed = self.observed.containers.entry(name.clone()).or_default();
@@ -87,6 +92,17 @@ impl Worker {
         let message = format!("Restarting container {name} at the request of {}", start.user);
         self.container_event(&name, Severity::Normal, "RestartRequested", message);
         Ok(())
+    }
+
+    /// Whether a running container has no `preStop` hook, and the kernel would discard its stop signal.
+    fn never_learns_of_stop(&self, name: &str) -> bool {
+        let Some((container, cgroups)) = self.pod.spec().container(name).zip(Cgroups::detect().ok()) else {
+            return false;
+        };
+        let run = cgroups.pod(self.host.cgroup_root(), &self.uid.0).child(&self.run_cgroup_name(name));
+
+        container.lifecycle.as_ref().is_none_or(|lifecycle| lifecycle.pre_stop.is_none())
+            && is_discarded(self.stop_signal_of(name), &run.processes())
     }
 
     /// The name on this node, and the newest attempt, of the container that users know as `public_name`.

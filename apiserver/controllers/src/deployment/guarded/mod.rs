@@ -12,6 +12,7 @@
 //! | `acknowledgement.rs` | asks the nodes before an observation period ends |
 //! | `requests.rs`, `request_rule.rs` | compares the new and the old pods' requests at the gateways |
 //! | `outages.rs` | finds an outage of another Service, which may explain failing requests |
+//! | `unproved_periods.rs` | which earlier requests do not count as the old pods' |
 //! | `queries.rs` | repeats requests to nodes |
 //! | `phases.rs` | decides the next phase |
 //! | `undo.rs` | lets an undo skip observation, and start all pods at once |
@@ -39,6 +40,7 @@ mod tests;
 mod triggers;
 mod undo;
 mod unhealthy;
+mod unproved_periods;
 mod unstarted;
 
 use std::collections::BTreeMap;

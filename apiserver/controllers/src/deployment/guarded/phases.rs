@@ -18,7 +18,7 @@ use minipod_proto::{
 };
 
 use super::{
-    super::{REVISION, StoredDeployment, StoredReplicaSet, number, scaling::PodCounts},
+    super::{REVISION, StoredDeployment, StoredReplicaSet, in_place::UpdateMethod, number, scaling::PodCounts},
     evaluation::{EvaluationResult, ReplicaSetEvaluation, RolloutFailure, pods_since},
     observe::ObservedPod,
     pull_first::{self, PullState},
@@ -175,6 +175,10 @@ impl<'a> PhaseInputs<'a> {
         let for_retry = RolloutProgress { is_transient, retry_after_s, ..RolloutProgress::default() };
         let since_ms = self.context.now.unix_ms();
 
+        if matches!(phase, RolloutPhase::Released | RolloutPhase::RolledBack) {
+            record.unproved_periods.end(since_ms);
+        }
+
         record.verdict.phase = phase;
         record.progress = match phase {
             RolloutPhase::Released => RolloutProgress::default(),
@@ -189,6 +193,23 @@ impl<'a> PhaseInputs<'a> {
         let stable = self.find(&record.verdict.stable);
         !self.settings.goes_back_with_claims
             && (has_claims(&self.deployment.object) || stable.is_some_and(|(set, _)| has_claims(&set.object)))
+    }
+
+    /// Like [`PhaseInputs::needs_permission`], but a rollback in place is free if it replaces no container with data.
+    fn rollback_needs_permission(&self, record: &RolloutRecord) -> bool {
+        self.needs_permission(record) && !self.rollback_keeps_writers(record)
+    }
+
+    fn rollback_keeps_writers(&self, record: &RolloutRecord) -> bool {
+        let Some((stable, _)) = self.find(&record.verdict.stable) else { return false };
+        let Some(pod) = templates::pod_of(&stable.object) else { return false };
+        let UpdateMethod::InPlace(changes) =
+            UpdateMethod::of(self.deployment, self.sets, Some(stable), self.context.view)
+        else {
+            return false;
+        };
+
+        !changes.touches_data(pod.spec())
     }
 
     /// Why a rollback could not restore what the stable revision has served.
@@ -213,7 +234,7 @@ impl<'a> PhaseInputs<'a> {
             RolloutPhase::GoingBack
         } else if stable.spec().replicas < self.replicas().max(1) && self.why_no_way_back(record).is_some() {
             RolloutPhase::Failed
-        } else if record.unstarted.is_none() && self.needs_permission(record) {
+        } else if record.unstarted.is_none() && self.rollback_needs_permission(record) {
             RolloutPhase::Held
         } else {
             RolloutPhase::GoingBack
@@ -224,10 +245,11 @@ impl<'a> PhaseInputs<'a> {
         let phase = self.after_failure(record);
         self.enter(phase, record);
         record.progress.awaits_final_statuses =
-            phase == RolloutPhase::GoingBack && self.needs_permission(record) && !self.is_untouched(record);
+            phase == RolloutPhase::GoingBack && self.rollback_needs_permission(record) && !self.is_untouched(record);
     }
 
     fn fail(&self, failure: RolloutFailure, record: &mut RolloutRecord) {
+        record.give_up_attempt();
         record.progress.is_transient = self.is_transient(failure.kind, record);
         record.progress.retry_after_s = failure.retry_after_s;
         record.progress.could_not_start = !failure.has_run;
@@ -270,7 +292,12 @@ impl<'a> PhaseInputs<'a> {
 
         // The limits describe the new revision's probes.
         let is_stable = name == record.verdict.stable;
-        let health_limits = if is_stable { HealthLimits::default() } else { HealthLimits::of(self.deployment.meta()) };
+        let health_limits = if is_stable {
+            HealthLimits::default()
+        } else {
+            let can_return = self.settings.updates_in_place && self.after_failure(record) == RolloutPhase::GoingBack;
+            HealthLimits::of(self.deployment.meta(), can_return)
+        };
 
         ReplicaSetEvaluation {
             health_limits,

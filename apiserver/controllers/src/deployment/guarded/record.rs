@@ -9,7 +9,7 @@ use minipod_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::unstarted::UnstartedPods;
+use super::{unproved_periods::UnprovedPeriods, unstarted::UnstartedPods};
 use crate::PlanContext;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -30,6 +30,9 @@ pub(crate) struct RolloutRecord {
     /// Whether the rollout is an undo to a revision that has served, whose pods need no observation period.
     #[serde(default, rename = "skipsObservation", skip_serializing_if = "is_default")]
     pub skips_observation: bool,
+    /// It outlives every rollout.
+    #[serde(default, rename = "unprovedPeriods", skip_serializing_if = "is_default")]
+    pub unproved_periods: UnprovedPeriods,
 }
 
 /// The controller's own part of the record. Its size does not grow with the replicas.
@@ -101,14 +104,25 @@ impl RolloutRecord {
             unstarted: None,
             replaces_running: false,
             skips_observation: false,
+            unproved_periods: UnprovedPeriods::default(),
         }
     }
 
     /// Begins the rollout of `set`, and keeps what is known about earlier ones.
     pub fn switch_to(&mut self, set: String, now: Time) {
+        self.give_up_attempt();
+        let unproved_periods = std::mem::take(&mut self.unproved_periods);
         let unstarted = self.unstarted.take();
         let begun = RolloutRecord::begin(set, self.verdict.stable.clone(), now);
-        *self = RolloutRecord { unstarted, replaces_running: self.replaces_running, ..begun };
+        *self = RolloutRecord { unstarted, unproved_periods, replaces_running: self.replaces_running, ..begun };
+    }
+
+    /// Call this when the attempt in progress fails or is superseded.
+    pub fn give_up_attempt(&mut self) {
+        let has_had_ready_pods = self.progress.ready_since_ms > 0;
+        if self.verdict.phase == RolloutPhase::Watching && self.is_unverified(&self.verdict.set) && has_had_ready_pods {
+            self.unproved_periods.begin(self.progress.since_ms);
+        }
     }
 
     /// Begins another attempt of a failed rollout.

@@ -20,6 +20,7 @@ use super::{
     phases::PhaseInputs,
     record::{RolloutRecord, timer_start},
     request_rule::{MAX_AGE_MS, RequestEvidence, RequestVerdict},
+    unproved_periods::UnprovedPeriods,
 };
 use crate::{ControllerPlan, owner::count, pods};
 
@@ -138,7 +139,7 @@ impl PhaseInputs<'_> {
             observed_ms,
             warm_up_ms: u64::from(self.settings.watch_s) * 1000,
         };
-        assign_samples(sampled, &new_pods, old_pods, &mut evidence);
+        assign_samples(sampled, &new_pods, old_pods, &record.unproved_periods, &mut evidence);
         evidence.verdict()
     }
 
@@ -189,11 +190,13 @@ impl PodAddresses {
     }
 }
 
-/// Once the old pods are gone, their IPs are unknown, so all other endpoints of the Services count as theirs.
+/// Once the old pods are gone, their IPs are unknown, so all other endpoints of the Services count as theirs, except
+/// while another revision has served.
 fn assign_samples(
     sampled: &SampledRequests,
     new_pods: &PodAddresses,
     old_pods: &PodAddresses,
+    unproved: &UnprovedPeriods,
     evidence: &mut RequestEvidence,
 ) {
     for endpoint in &sampled.endpoints {
@@ -201,7 +204,7 @@ fn assign_samples(
             let time_ms = sampled.taken_ms.saturating_sub_unsigned(sample.age_ms);
             if new_pods.has(endpoint.address, time_ms) {
                 evidence.new.push(*sample);
-            } else if old_pods.is_empty() || old_pods.has(endpoint.address, time_ms) {
+            } else if (old_pods.is_empty() && !unproved.contains(time_ms)) || old_pods.has(endpoint.address, time_ms) {
                 evidence.old.push(*sample);
             }
         }

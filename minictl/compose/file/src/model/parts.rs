@@ -101,6 +101,8 @@ pub struct ServiceDependency {
     pub required: bool,
     /// Restart this service when the dependency changes.
     pub restart: bool,
+    /// Whether it only follows from another key, such as `network_mode`.
+    pub is_implied: bool,
 }
 
 /// The state of another service that a service waits for.

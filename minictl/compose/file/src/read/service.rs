@@ -172,7 +172,7 @@ fn dependency(fields: &MapReader) -> Option<ServiceDependency> {
         _ => DependencyCondition::Started,
     };
     let required = fields.value("required", &FieldReader::flag).unwrap_or(true);
-    Some(ServiceDependency { condition, required, restart: fields.is_set("restart") })
+    Some(ServiceDependency { condition, required, restart: fields.is_set("restart"), is_implied: false })
 }
 
 fn add_implied_dependencies(service: &mut ComposeService) {
@@ -185,7 +185,8 @@ fn add_implied_dependencies(service: &mut ComposeService) {
     let lenders =
         lenders.filter_map(|from| Some((from.value.split(':').next()?, &from.location, from.from_variable, false)));
     for (name, location, from_variable, restart) in linked.chain(joined).chain(lenders) {
-        let value = ServiceDependency { condition: DependencyCondition::Started, required: true, restart };
+        let value =
+            ServiceDependency { condition: DependencyCondition::Started, required: true, restart, is_implied: true };
         service.depends_on.entry(name.to_owned()).or_insert(Located {
             value,
             location: location.clone(),

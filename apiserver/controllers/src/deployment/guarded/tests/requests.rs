@@ -106,7 +106,8 @@ impl Site {
             let samples = gateway.samples.entry(pod.status().pod_ip.parse().expect("an IP")).or_default();
             for number in 0..self.rate {
                 let is_rogue = self.has_rogue && image != "good" && number % 2 == 0;
-                let has_failed = self.is_database_down || is_rogue || image == "fails";
+                let is_unlucky = image == "half-fails" && number % 2 == 0;
+                let has_failed = self.is_database_down || is_rogue || is_unlucky || image == "fails";
                 samples.push(RequestSample {
                     age_ms: now_ms as u64 + number * 1_000 / self.rate,
                     latency_ms: if image == "slow" { 2_000 } else { 10 },
@@ -228,4 +229,16 @@ fn a_held_rollout_resumes_only_after_good_responses() {
     site.is_database_down = false;
     site.rate = 4;
     site.run_until(Released);
+}
+
+#[test]
+fn a_rejected_revision_does_not_excuse_the_next_one() {
+    let mut site = Site::released(RECREATE);
+    site.release("fails").run_until(RolledBack);
+
+    site.run(8).release("half-fails").run_until(RolledBack);
+
+    let verdict = site.world.verdict();
+    assert_eq!(verdict.cause_kind, Some(FailureKind::WorseResponses));
+    assert!(verdict.cause.contains("against 0 of"), "{}", verdict.cause);
 }

@@ -7,6 +7,7 @@ use minipod_kube_schema::elements;
 use minipod_proto::{
     Resource,
     guarded_rollouts::RolloutPhase::{Released, RolledBack},
+    sleep::PodSleep,
 };
 
 use super::world::{GUARD, World};
@@ -83,6 +84,20 @@ fn an_undo_restores_the_port_also_for_the_revisions_after_it() {
     world.patch("spec: {revisionHistoryLimit: 0}").release_with("good-3", &declaring(8080)).run_until(Released);
     assert_eq!(world.run(10).routes(), "good-3:8080");
     assert_eq!(world.target("7070").run(3).routes(), "good-3:7070", "a correction");
+}
+
+#[test]
+fn a_pod_that_may_sleep_is_told_the_port_of_its_own_revision() {
+    let annotations = format!("{GUARD}, minipod.dev/sleep-after: 1h, minipod.dev/sleep-depth: Stop");
+    let mut world = World::beside(SERVICE, &annotations, "replicas: 1", &format!("image: good, {}", declaring(8080)));
+    world.run_until(Released);
+    let first = world.verdict().set;
+    world.release_with("good-2", &declaring(9090)).target("9090").run_until(Released);
+
+    world.undo_to(&first).run(1);
+    let pods = world.pods();
+    let restored = pods.iter().find(|pod| pod.name().starts_with(&first)).expect("a pod of the first revision");
+    assert_eq!(PodSleep::of(restored).unwrap().expect("its sleep settings").ports, [8080]);
 }
 
 #[test]
