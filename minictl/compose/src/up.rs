@@ -10,6 +10,7 @@ mod deploy;
 mod dry_run;
 mod planner;
 mod prepare;
+mod redirected_mounts;
 #[cfg(test)]
 mod tests;
 
@@ -20,7 +21,7 @@ use minictl_core::args::{JsonArgs, duration_or_unlimited};
 use minictl_core::connection::Connection;
 use minictl_core::console::PROGRESS_ON_STDERR;
 use minictl_core::error::CliError;
-use minipod_compose::{ComposePlan, object_name};
+use minipod_compose::ComposePlan;
 use minipod_compose_file::{ComposeOptions, ComposeProject};
 use minipod_proto::v1::Object;
 
@@ -29,7 +30,7 @@ use super::changes::ServiceSelection;
 use super::context::UpContext;
 use super::daily::UpScaleArgs;
 use super::data::DataArgs;
-use super::data::saved_files::{self, SavedFiles};
+use super::data::saved_files::SavedFiles;
 use super::docker_data::DockerDataArgs;
 use super::images::ImageArgs;
 use super::notes::{self, NoteArgs};
@@ -104,27 +105,26 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
     let project_options = ComposeOptions { services: options.services.clone(), ..project };
     let (project, read) = project::load_with_files(&project_options)?;
     let files = SavedFiles::of(&project, &project_options, read);
-    run_project(connection, project, options).await?;
-
-    if let Some(files) = files
-        && !options.dry_run
-    {
-        saved_files::save(connection, &object_name(&files.project), &files).await;
-    }
-    Ok(())
+    run_project(connection, project, files.as_ref(), options).await
 }
 
-/// Brings up the selected services of a project that is loaded already.
+/// Brings up the selected services of a project that is loaded already, and saves its `files`.
 pub async fn run_project(
     connection: &Connection,
     project: ComposeProject,
+    files: Option<&SavedFiles>,
     options: &ComposeUpArgs,
 ) -> Result<(), CliError> {
-    let work = Box::pin(bring_up(connection, project, options));
+    let work = Box::pin(bring_up(connection, project, files, options));
     if options.dry_run { PROGRESS_ON_STDERR.scope((), work).await } else { work.await }
 }
 
-async fn bring_up(connection: &Connection, project: ComposeProject, options: &ComposeUpArgs) -> Result<(), CliError> {
+async fn bring_up(
+    connection: &Connection,
+    project: ComposeProject,
+    files: Option<&SavedFiles>,
+    options: &ComposeUpArgs,
+) -> Result<(), CliError> {
     let loaded = LoadedProject::read(connection, project, options).await?;
     let scope = loaded.scope(options)?;
     let context = loaded.context(connection, &scope, options);
@@ -145,7 +145,7 @@ async fn bring_up(connection: &Connection, project: ComposeProject, options: &Co
         return dry_run::preview(&context, &prepared, &accepted).await?.print(options.output);
     }
     dry_run::warn_about_emptied_paths(&context, &prepared)?;
-    Box::pin(deploy::run(&context, prepared)).await
+    Box::pin(deploy::run(&context, prepared, files)).await
 }
 
 /// Provides the images and the data of the selected services, and returns the plan that `up` would apply. It applies

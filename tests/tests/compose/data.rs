@@ -197,6 +197,13 @@ async fn up_keeps_the_only_copy_of_a_mounted_file_and_recover_writes_it_back() {
     let same = "cmp compose.yaml empty/compose.yaml && diff -r conf empty/conf && stat -c %u:%g:%a empty/.env";
     assert_eq!(shell.output_of(same), "70:71:600\n");
 
+    // The other services of a failed `up` have the new files.
+    let before_failure = shell.output_of(version);
+    let failing = "{image: minipod.local/busybox, command: [sleep, '5'], healthcheck: {test: 'false'}}";
+    shell.save("compose.override.yaml", &format!("services: {{failing: {failing}}}"));
+    shell.run("MINIPOD_ENGINE=none minictl compose up --wait-timeout 1s").expect_err("an unhealthy service");
+    assert_ne!(shell.output_of(version), before_failure);
+
     project.compose(".", "down --volumes");
     shell.run(version).expect_err("the variables go with the data");
 

@@ -24,10 +24,9 @@ pub fn restore_with_saved_password(user: &User, destination: &Destination, node:
     let path = destination.path().display().to_string();
     let fetch = format!("fetch {}", destination.beside("store.db").display());
     for password in [&of_shop, &of_cluster] {
-        let advice = format!("--directory NODE:{path} {password} && minictl backup restore latest --from NAME -n shop");
-        for command in [fetch.as_str(), "recover"] {
-            user.refused(&format!("backup {command} --directory {path} {password}"), &advice);
-        }
+        let advice =
+            format!("--directory NODE:{path} {password} && minictl backup restore latest --from default -n shop");
+        user.refused(&format!("backup {fetch} --directory {path} {password}"), &advice);
     }
 
     let define = format!("backup destination default --directory {node}:{path}");

@@ -92,6 +92,17 @@ impl MovingPaths {
         self.copied.iter().map(|path| path.bytes).sum()
     }
 
+    /// Names the paths that are not copied. Equal content may be the same files, which the user must not tidy away.
+    pub fn warning(&self) -> Option<String> {
+        let kept = Vec::from_iter(self.uncopied().map(String::as_str)).join(", ");
+
+        (!kept.is_empty()).then(|| format!("{kept} needed no copy: if both nodes share that disk, it is the only one"))
+    }
+
+    fn uncopied(&self) -> impl Iterator<Item = &String> {
+        self.all.iter().filter(|path| self.copied.iter().all(|copied| copied.path != **path))
+    }
+
     /// Whether the app has no host paths.
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
@@ -193,8 +204,7 @@ impl MovingPaths {
     /// Copies the rest after the pods of `group` have stopped, and ties the paths to `epoch`.
     pub async fn complete(&mut self, cluster: &Cluster, group: &ClaimGroup, epoch: u64) -> JobResult<()> {
         // The pods may have changed a path that needed no copy at first.
-        let skipped = self.all.iter().filter(|path| self.copied.iter().all(|copied| copied.path != **path));
-        let written = skipped.filter(|path| app_paths::is_written(group, path)).cloned().collect();
+        let written = self.uncopied().filter(|path| app_paths::is_written(group, path)).cloned().collect();
         if let Some(new) = self.missing_on_target(cluster, written, 0).await?.pop() {
             return Err(JobError::retry(format!("{} has appeared during the move", new.path)));
         }
@@ -212,5 +222,26 @@ async fn digest(cluster: &Cluster, node: &str, work: &Work) -> JobResult<String>
     match NodeTask::start(&cluster.tunnels, node, work).await?.next().await? {
         Some(Report::Digest(digest)) => Ok(digest),
         _ => Err(unexpected_response(node)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_move_names_the_paths_that_may_exist_only_once() {
+        let mut moving = MovingPaths {
+            carrier: CopyName::default(),
+            from: "a".to_owned(),
+            target: "b".to_owned(),
+            all: ["/srv/db", "/mnt/share"].map(str::to_owned).into(),
+            copied: vec![SurveyedPath { path: "/srv/db".to_owned(), ..SurveyedPath::default() }],
+            pipes: Vec::new(),
+        };
+        assert!(moving.warning().expect("a path without a copy").starts_with("/mnt/share needed no copy"));
+
+        moving.all.remove("/mnt/share");
+        assert_eq!(moving.warning(), None);
     }
 }

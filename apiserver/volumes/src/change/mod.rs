@@ -227,13 +227,14 @@ async fn after_commit(
     let mut sentences = host_paths::finish(cluster, status, request.is_app_move()).await?;
 
     let first = cluster.claim(&status.meta.namespace, request.first_claim())?;
-    sentences.insert(0, until_started(cluster, &first, stopped, status).await);
+    sentences.insert(0, until_started(cluster, request, &first, stopped, status).await);
     Ok(sentences.join("; "))
 }
 
 /// Waits until the pods run on the new node. Returns the final status message.
 async fn until_started(
     cluster: &Cluster,
+    request: &ChangeRequest,
     first: &RecordedClaim,
     stopped: Option<switch::SwitchOutcome>,
     status: &ChangeStatus,
@@ -251,7 +252,12 @@ async fn until_started(
 
     let begun = Instant::now();
     while begun.elapsed() < START_TIMEOUT {
-        let pods: Vec<Pod> = ClaimGroup::around(cluster.cache(), first, |_| true).real_pods().cloned().collect();
+        let group = if request.is_app_move() {
+            ClaimGroup::of_app(cluster.cache(), first)
+        } else {
+            ClaimGroup::around(cluster.cache(), first, |_| true)
+        };
+        let pods: Vec<Pod> = group.real_pods().cloned().collect();
         if let Some(pod) = pods.iter().find(|pod| lacks_image(pod)) {
             return format!("{done}, but pod {} cannot get an image: ask minictl why", pod.name());
         }

@@ -106,8 +106,12 @@ fn other_user(view: &dyn ClusterView, group: &ClaimGroup, paths: &BTreeSet<Strin
         }
     }
 
-    for pod in view.list(Kind::Pod, "").iter().filter_map(|object| object.as_pod()) {
-        if pod.node_name() != Some(node) || pod.is_terminal() || group.pods.iter().any(|own| own.uid() == pod.uid()) {
+    // A controller may have replaced a pod of the group since it was read, as after an interrupted attempt.
+    let all = view.list(Kind::Pod, "");
+    let present = ClaimGroup::of(view, group.claims.clone());
+    for pod in all.iter().filter_map(|object| object.as_pod()) {
+        let is_own = || group.pods.iter().chain(&present.pods).any(|own| own.uid() == pod.uid());
+        if pod.node_name() != Some(node) || pod.is_terminal() || is_own() {
             continue;
         }
 

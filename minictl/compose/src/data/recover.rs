@@ -127,7 +127,7 @@ pub(super) fn write_all(files: &[CopiedFile]) -> Result<bool, CliError> {
     Ok(has_written)
 }
 
-/// Prints the last good `up` as a command for `directory`.
+/// Prints the last `up` as a command for `directory`.
 pub(super) fn print_how_to_continue(saved: &SavedFiles, directory: &Path) {
     let mut words = vec![format!("minictl compose -p {}", saved.project)];
     for (flag, paths) in [("-f", &saved.compose_files), ("--env-file", &saved.env_files)] {

@@ -70,7 +70,7 @@ impl<'a> SavedInputs<'a> {
         SavedInputs { saved, directory, uses_this_machine, used: RefCell::default() }
     }
 
-    /// The options of the last good `up`.
+    /// The options of the last `up`.
     pub fn options(&self) -> ComposeOptions {
         let relocated =
             |paths: &[PathBuf]| paths.iter().map(|path| self.saved.relocated(path, self.directory)).collect();

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 pub const SECRET_NAME: &str = "minipod.compose-files";
 const INDEX_KEY: &str = "index";
 
-/// A project's files at its last good `up`. All paths are absolute. This is a stored format.
+/// A project's files at the last `up` that applied them. All paths are absolute. This is a stored format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SavedFiles {

@@ -93,7 +93,7 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
     let dependencies = Vec::from_iter(dependencies_of(&original, service));
     if !options.no_deps && !dependencies.is_empty() {
         let up_options = options.for_up(dependencies);
-        PROGRESS_ON_STDERR.scope((), Box::pin(up::run_project(&connection, original, &up_options))).await?;
+        PROGRESS_ON_STDERR.scope((), Box::pin(up::run_project(&connection, original, None, &up_options))).await?;
     }
 
     let up_options = ComposeUpArgs { no_deps: true, ..options.for_up(vec![service.to_owned()]) };

@@ -17,6 +17,7 @@ use minipod_proto::v1::Object;
 use super::super::changes::{ProjectChanges, ServiceGroup, find_by_kind_and_name};
 use super::super::closing::PortClosing;
 use super::super::context::UpContext;
+use super::super::data::saved_files::{self, SavedFiles};
 use super::super::data::snapshots;
 use super::super::follow::{NO_REPLICAS, ProjectWriter};
 use super::super::handover::NetworkBridges;
@@ -53,7 +54,11 @@ impl<'a> Outcome<'a> {
     }
 }
 
-pub async fn run(context: &UpContext<'_>, prepared: PreparedProject<'_>) -> Result<(), CliError> {
+pub async fn run(
+    context: &UpContext<'_>,
+    prepared: PreparedProject<'_>,
+    files: Option<&SavedFiles>,
+) -> Result<(), CliError> {
     let UpContext { connection, namespace, choice, scope, is_forced, timeout, .. } = *context;
 
     // Closing ports does not depend on the images or the data, so it happens before an upload can fail.
@@ -67,6 +72,11 @@ pub async fn run(context: &UpContext<'_>, prepared: PreparedProject<'_>) -> Resu
     let bridges = NetworkBridges::decide(&plan, &final_changes, context.stored, &writer.sets)?;
     let bridged_plan = bridges.applied_to(&plan);
     let changes = ProjectChanges::decide(&bridged_plan, choice, scope, is_forced);
+
+    // Some services may run with these files although another one fails, or the user interrupts the command.
+    if let Some(files) = files {
+        saved_files::save(connection, namespace, files).await;
+    }
 
     stored::remove(connection, &changes.conflicting, timeout).await?;
     let bridge_policies = open_bridges(&writer, &bridges).await?;

@@ -18,8 +18,8 @@ use super::super::networks::{self, NetworkFindings};
 use super::super::pins::{PullPolicy, SavedPins};
 use super::super::publishing::{self, ClusterAddresses, publishes_ports};
 use super::super::{data_warnings, docker_versions, image_facts, pull, renamed_volumes, saved_pins, stages, stored};
-use super::checks;
 use super::planner::{self, Planner};
+use super::{checks, redirected_mounts};
 
 /// The flags that the preparation depends on.
 #[derive(Clone, Copy)]
@@ -179,7 +179,10 @@ impl<'a> PreparedProject<'a> {
         if !self.has_namespace {
             return Ok(Vec::new());
         }
-        checks::writes(&self.writer, context.choice.objects(&self.plan)).await
+
+        let accepted = checks::writes(&self.writer, context.choice.objects(&self.plan)).await?;
+        redirected_mounts::check(context.choice.objects(&self.plan), &accepted)?;
+        Ok(accepted)
     }
 
     pub fn warn_about_new_ports(&self, context: &UpContext<'_>) {

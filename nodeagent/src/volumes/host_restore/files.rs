@@ -71,8 +71,11 @@ pub(super) fn make_directory(path: &Path, mode: u32) -> Result<(), FileError> {
 
     make_directory(path.parent().unwrap_or(path), 0o755)?;
     let (parent, name) = split(path)?;
-    rustix::fs::mkdirat(parent, name, Mode::from_raw_mode(mode))
-        .map_err(|errno| file_error("create", path)(errno.into()))
+    match rustix::fs::mkdirat(parent, name, Mode::from_raw_mode(mode)) {
+        // The PVCs of one restore are staged at the same time, and may share a directory.
+        Err(Errno::EXIST) => open_existing(path).map(drop),
+        made => made.map_err(|errno| file_error("create", path)(errno.into())),
+    }
 }
 
 pub(super) fn copy_owner_and_mode(from: &Path, to: &Path) -> Result<(), FileError> {
