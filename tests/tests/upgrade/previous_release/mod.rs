@@ -52,7 +52,10 @@ fn a_rolling_upgrade_keeps_projects_rollouts_alerts_and_encryption() {
     pulled.up_again();
     project.up_again();
     user.await_a_round_of_work("compose-up");
-    assert_same(&before, &state(&user, &daemons, &project, &pulled), "compose up");
+    let mut after = state(&user, &daemons, &project, &pulled);
+    let saved_files = after.extract_if(.., |line| line.starts_with("secrets minipod.compose-files ")).count();
+    assert_eq!(saved_files, 1, "`up` saves the project's files for backups");
+    assert_same(&before, &after, "compose up");
 
     rollouts::complete(&user);
     clients.assert_served("the rollout");
