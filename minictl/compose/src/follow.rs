@@ -47,7 +47,7 @@ struct GroupInProgress<'a> {
     since: Instant,
     handover: Handover<'a>,
     /// The pods from before the write whose exited containers have not been started. A change may lead back to their
-    /// revision, as when a broken file is mended, and then no rollout starts them.
+    /// revision, as when a broken file is fixed, and then no rollout starts them.
     earlier_pods: Vec<Pod>,
 }
 

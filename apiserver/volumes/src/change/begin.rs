@@ -275,7 +275,7 @@ impl ChangePlanner<'_> {
         let target =
             self.choose(self.rank(&spec.node, &from, &[])?, &data_bytes, MissingImagePolicy::Refuse).await?.name;
         let path_bytes = paths.as_ref().map_or(0, MovingPaths::total_bytes);
-        let warning = paths.as_ref().and_then(MovingPaths::warning).map(|it| format!("; {it}")).unwrap_or_default();
+        let warning = paths.as_ref().and_then(MovingPaths::warning);
         self.announce(&target, data_bytes.iter().sum::<u64>() + path_bytes).await?;
         let source = Box::pin(Source::from_node(cluster, &self.group, &target, paths)).await?;
         status.change(|progress| progress.data_time = source.complete_until());
@@ -288,7 +288,10 @@ impl ChangePlanner<'_> {
             return Ok(BeginOutcome::Change(Box::new(Change { slot, former: Role::SetAside, ..change })));
         }
 
-        let event = ("Moved", format!("the data has moved from node {from} to node {target}{warning}"));
+        let mut sentences = vec![format!("the data has moved from node {from} to node {target}")];
+        sentences.extend(warning);
+
+        let event = ("Moved", sentences.join("; "));
         Ok(BeginOutcome::Change(Box::new(Change { slot, ..self.change(target, source, event) })))
     }
 

@@ -43,7 +43,7 @@ impl Worker {
         let is_pending = is_pending(&self.pod);
 
         let containers = self.observed.containers.iter_mut();
-        for (name, observed) in containers.filter(|(_, it)| it.run.is_some() && it.started_from.is_empty()) {
+        for (name, observed) in containers.filter(|(_, state)| state.run.is_some() && state.started_from.is_empty()) {
             if let Some(version) = update.version_of(name) {
                 observed.started_version = if is_pending { version.previous } else { version.current };
             }
@@ -60,7 +60,11 @@ impl Worker {
             return;
         }
 
-        let own = self.spec.containers.iter().filter(|it| it.injected.is_none() && it.kind != Kind::Debug);
+        let own = self
+            .spec
+            .containers
+            .iter()
+            .filter(|container| container.injected.is_none() && container.kind != Kind::Debug);
         for container in own {
             self.failures.images.remove(&container.name);
             begin_revision(container, self.observed.containers.entry(container.name.clone()).or_default());

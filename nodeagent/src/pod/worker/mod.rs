@@ -264,7 +264,7 @@ impl Worker {
             // If the container waits for its next start, its status shows the run that has just exited as its last
             // state.
             Some(run.attempt)
-        } else if observed.injected.is_some() && observed.previous.as_ref().is_some_and(|it| it.reason == REPLACED) {
+        } else if observed.injected.is_some() && observed.previous.as_ref().is_some_and(|end| end.reason == REPLACED) {
             // Another version of this injected sidecar has run in between.
             None
         } else {
