@@ -14,6 +14,7 @@ use minipod_proto::v1::{
 };
 use minipod_proto::{Kind, Resource, manifest};
 
+use crate::apps::{Shop, problem};
 use crate::support::{Running, WAIT_TIMEOUT, command, fake, minictl, running};
 
 const NOBODY: u32 = 65_534;
@@ -264,6 +265,33 @@ async fn a_pending_route_problem_marks_its_site_its_app_and_the_title() {
     }
     page.until_shown(&token, &format!("{APP}&q=absent"), &["0 results"]);
     assert!(page.get("/count", &token).ends_with("\n(1 pending)"));
+}
+
+#[tokio::test]
+async fn a_compose_project_has_its_line_its_services_and_its_folders() {
+    let project = Shop::start().await;
+    let problems = vec![problem(Kind::Deployment, "db")];
+    project.fake.put_problems(ProblemList { problems, ..ProblemList::default() });
+    let page = RunningDashboard::start(&project.fake, &[]);
+    let token = page.token();
+
+    let parts = [
+        "<small>project</small>",
+        "good\"><span>serving",
+        "runs postgres:16@abc, web:2@abc",
+        ">service db</a>",
+        "./photos of service web",
+        "volume rows of service db",
+    ];
+    assert!(!page.until_shown(&token, "/", &parts).contains(">project-paths<"));
+    page.until_shown(
+        &token,
+        "/app?namespace=shop&kind=deployment&name=db",
+        &["service of project shop", "volume rows"],
+    );
+
+    project.fake.remove(Kind::Pod, "shop/db-h-1");
+    page.until_shown(&token, "/", &["warning\"><span>degraded (db: no pod)"]);
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ mod support;
 
 // Tests.
 mod alerts;
+mod apps;
 mod cli;
 mod client_only;
 mod compose;

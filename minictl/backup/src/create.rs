@@ -8,11 +8,11 @@ use minictl_core::args::duration_or_unlimited;
 use minictl_core::connection::Connection;
 use minictl_core::console::{print_escaped, print_note, print_stderr, print_warning};
 use minictl_core::error::CliError;
-use minictl_core::objects;
 use minictl_core::view::text;
 use minictl_core::volumes::operations::{self, TimeLimit};
 use minictl_core::volumes::view::recovery;
 use minictl_core::waiting::retry_on_conflict;
+use minictl_core::{objects, projects};
 use minipod_client::Query;
 use minipod_proto::data_kinds::{BackupPlan, DEFAULT_KEEP, Exclusion, Phase, PlanSpec, PlanStatus, new_object};
 use minipod_proto::v1::PersistentVolumeClaim;
@@ -250,7 +250,7 @@ async fn run_once(
                 && let Some(backup) = summary(connection, repository, &status.unfinished).await
             {
                 backup.left_out.iter().for_each(|sentence| print_warning!("{sentence}"));
-                print_stderr!("{}", text::line(&view::outcome(&backup, &location)));
+                print_stderr!("{}", text::line(&outcome(connection, repository, &backup).await));
             }
             return Err(error);
         }
@@ -267,13 +267,38 @@ async fn run_once(
 
     // A plan skips the data that it cannot save and still succeeds, with warnings.
     let (sentence, is_incomplete) = if warnings.is_empty() {
+        note_project_data(connection, repository, &name).await;
         (format!("backup {name} complete: {location}"), false)
     } else if let Some(backup) = summary(connection, repository, &name).await {
-        (view::outcome(&backup, &location), !backup.is_complete())
+        (outcome(connection, repository, &backup).await, !backup.is_complete())
     } else {
         (format!("backup {name} saved with warnings: {location}"), has_problem)
     };
     Ok(CreatedBackup { name, sentence, is_incomplete })
+}
+
+async fn outcome(connection: &Connection, repository: &BackupName, backup: &BackupSummary) -> String {
+    let names = projects::read_names(connection, &[&repository.namespace]).await;
+
+    view::outcome(backup, &repository::describe_location(repository), &repository.namespace, &names)
+}
+
+/// Tells the user of a Compose project which volumes and folders a backup of its namespace has.
+async fn note_project_data(connection: &Connection, repository: &BackupName, name: &str) {
+    let namespace = repository.namespace.as_str();
+    if namespace.is_empty() {
+        return;
+    }
+
+    let names = projects::read_names(connection, &[namespace]).await;
+    if names.all_data().any(|data| data.app.is_project)
+        && let Some(backup) = summary(connection, repository, name).await
+    {
+        print_note!(
+            "the backup of project {namespace} has: {}",
+            text::line(&view::project_data(&backup, namespace, &names))
+        );
+    }
 }
 
 /// Whether a plan has finished without saving everything.

@@ -6,6 +6,8 @@ use minictl_core::args::JsonArgs;
 use minictl_core::connection::Connection;
 use minictl_core::console::{print, print_json_items, print_note, print_stderr, print_warning};
 use minictl_core::error::CliError;
+use minictl_core::projects;
+use minictl_core::view::project_names::ProjectNames;
 use minictl_core::volumes::view::recovery::{self, Recoverable};
 use minipod_proto::Kind;
 use minipod_proto::v1::{AppRecovery, ProblemSubject, RecoveryReport};
@@ -36,8 +38,10 @@ pub async fn run(connection: &Connection, options: &StatusArgs) -> Result<(), Cl
 
     let printed = if options.output.is_json() {
         print_json_items(report.apps.iter().map(status_json::app))
+    } else if options.app.is_some() {
+        print_text(&report, options, namespace, &projects::read_names(connection, &[namespace]).await)
     } else {
-        print_text(&report, options, namespace)
+        print_text(&report, options, namespace, &ProjectNames::default())
     };
     if report.is_partial {
         print_note!("you may not see the apps of some namespaces");
@@ -66,7 +70,12 @@ pub async fn note_losses(connection: &Connection, namespace: &str) {
     }
 }
 
-fn print_text(report: &RecoveryReport, options: &StatusArgs, namespace: &str) -> Result<(), CliError> {
+fn print_text(
+    report: &RecoveryReport,
+    options: &StatusArgs,
+    namespace: &str,
+    names: &ProjectNames,
+) -> Result<(), CliError> {
     let apps = &report.apps;
     let now = report.now.unwrap_or_default();
     if apps.is_empty() {
@@ -78,7 +87,7 @@ fn print_text(report: &RecoveryReport, options: &StatusArgs, namespace: &str) ->
     }
 
     let overview = if options.app.is_some() {
-        Vec::from_iter(apps.iter().map(|app| recovery::details(app, now))).join("\n")
+        Vec::from_iter(apps.iter().map(|app| recovery::details(app, names, now))).join("\n")
     } else {
         recovery::table(apps, options.all_namespaces, now).render(true)
     };

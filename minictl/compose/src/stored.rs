@@ -6,6 +6,8 @@ use futures_util::future::try_join_all;
 use minictl_core::connection::Connection;
 use minictl_core::console::{print_note, print_progress};
 use minictl_core::error::{CliError, if_found};
+use minictl_core::view::project_names::DataName;
+use minictl_core::view::text;
 use minictl_core::{objects, waiting};
 use minipod_client::{ClientError, DeleteOptions, Query};
 use minipod_compose::{ComposePlan, PROJECT_LABEL, REMOVABLE_KINDS, SERVICE_LABEL};
@@ -47,7 +49,13 @@ pub fn hand_over_command(names: &[String], namespace: &str) -> String {
 /// Tells the user that an object is kept, why, and how to delete it.
 pub fn report_kept(object: &Object, reason: impl std::fmt::Display) {
     let name = objects::name(object);
-    print_note!("kept {name}: {reason}. To delete it: minictl delete {name} -n {}", object.meta().namespace);
+    let title = object.as_claim().map_or_else(|| name.clone(), |claim| DataName::of(claim).title());
+
+    print_note!(
+        "kept {}: {reason}. To delete it: minictl delete {name} -n {}",
+        text::line(&title),
+        object.meta().namespace
+    );
 }
 
 async fn list_by(

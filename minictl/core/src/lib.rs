@@ -10,6 +10,7 @@
 //!   upgrade_notes     selects the upgrade and downgrade notes that concern a cluster
 //!
 //! Features, each with its commands and its views
+//!   apps              the status of each Compose project or namespace, in one line
 //!   gateway           `gateway`, and the URLs of sites
 //!   images            `image`, and lookups of loaded images
 //!   network           `network` and `address`
@@ -30,6 +31,7 @@
 //!   resources         API discovery, and requests to the Kubernetes HTTP API
 //!   containers        picks a container, and connects the user's terminal to it
 //!   events            reads the events about an object
+//!   projects          reads the names that a Compose project gives its PVCs and workloads
 //!   waiting           waits for an object to reach a state
 //!   sleep_workloads   finds workloads that scale to zero or freeze when idle
 //!   waking            wakes such a workload, and waits for its pods
@@ -53,6 +55,7 @@
 #![forbid(unsafe_code)]
 
 pub mod acceptance;
+pub mod apps;
 pub mod args;
 pub mod check;
 pub mod commands;
@@ -74,6 +77,7 @@ pub mod objects;
 pub mod output_file;
 pub mod pod_choice;
 pub mod problems;
+pub mod projects;
 pub mod resources;
 pub mod rollouts;
 pub mod sleep_workloads;

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use minictl_core::connection::Connection;
 use minictl_core::error::CliError;
 use minictl_core::view::age;
+use minictl_core::view::project_names::{DataName, is_service};
 use minictl_core::volumes::view::volume_data;
 use minictl_core::why::{self, volumes};
 use minipod_dashboard_html::{
@@ -77,7 +78,8 @@ pub async fn view(context: &ViewContext<'_>, name: &AppName) -> Result<AppView, 
     let routes = items_of(&ingresses).iter().map(Rc::as_ref).chain(http_routes.iter());
     let address_index = AddressIndex::new(items_of(&services), routes, context.sources.site_ports);
     let addresses = addresses(context, &connection, &address_index, app).await;
-    let links = AppLinks::new(&apps, &address_index);
+    let all_claims = context.objects(&context.caches.claims, Kind::PersistentVolumeClaim).await;
+    let links = AppLinks::new(&apps, &address_index, items_of(&all_claims));
     let problem_index = context.problem_index(&links);
     let state = problem_index.state_of(&ObjectName::of_app(name), &app.state_at(context.now));
     let mut sites = sites::list(&traffic, &address_index, &links, &problem_index);
@@ -95,6 +97,7 @@ pub async fn view(context: &ViewContext<'_>, name: &AppName) -> Result<AppView, 
 
     Ok(AppView {
         name: name.clone(),
+        is_service: is_service(&app.object),
         state,
         problems,
         sites,
@@ -104,7 +107,7 @@ pub async fn view(context: &ViewContext<'_>, name: &AppName) -> Result<AppView, 
         sidecars: map_part(&pods, |pods| sidecars(pods)),
         sleep: ViewPart::Shown(why::view::sleep::of_workload(&app.object.to_json()["status"], context.now)),
         claims: map_part(&claims, |claims| with_problems(claims, &name.namespace, &problem_index)),
-        recovery: map_part(&recovery, |report| recovery::items(report, name, context.now)),
+        recovery: map_part(&recovery, |report| recovery::items(report, name, &links.names, context.now)),
         pods: map_part(&pods, |pods| {
             pods.iter().map(|pod| pod.to_tile(Some(name.clone()), &problem_index, context.now)).collect()
         }),
@@ -235,12 +238,13 @@ async fn claim_details(
     let facts =
         volume_data::facts(claim, measured.as_ref(), context.now).into_iter().filter(|(title, _)| *title != "Used");
     let health = |title: &str| if CLAIM_WARNINGS.contains(&title) { Health::Warning } else { Health::Neutral };
+    let data = DataName::of(claim);
     AppClaim {
         name: claim.name().to_owned(),
+        title: if data.is_plain() { String::new() } else { data.title() },
         state,
         used_bytes: measured.map(|size| size.bytes),
-        // The facts say if the record is unreadable.
-        size_bytes: claim.capacity_bytes().unwrap_or_else(|_| claim.size_bytes()),
+        size_bytes: super::volumes::size_bytes(claim, &data),
         facts: facts.map(|(title, text)| LabeledValue::new(title, health(title), text)).collect(),
     }
 }

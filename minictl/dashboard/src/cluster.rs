@@ -4,9 +4,12 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use minictl_core::apps::{AppInputs, AppStatus, Availability, summarize};
 use minictl_core::error::CliError;
+use minictl_core::view::project_names;
 use minipod_dashboard_html::{
-    AppRow, ClusterView, Health, NodeBox, NodeGauge, PageNotice, PageRoute, PodTile, ProblemReport, StateText, ViewPart,
+    AppGroup, AppRow, ClusterView, Health, NodeBox, NodeGauge, PageNotice, PageRoute, PodTile, ProblemReport,
+    StateText, ViewPart,
 };
 use minipod_proto::v1::{Amounts, NodeDiskUsage, NodeUsage, ProblemList, Time, UsageReport, UsageRequest};
 use minipod_proto::{Kind, Resource};
@@ -67,23 +70,42 @@ pub async fn view(context: &ViewContext<'_>, route: &PageRoute) -> Result<Cluste
     let apps = AppIndex::new(items_of(&workloads));
     let routes = items_of(&ingresses).iter().map(Rc::as_ref);
     let addresses = AddressIndex::new(items_of(&services), routes, context.sources.site_ports);
-    let links = AppLinks::new(&apps, &addresses);
+    let links = AppLinks::new(&apps, &addresses, items_of(&claims));
     let problems = context.problem_index(&links);
     let volumes = volumes::rows(items_of(&claims), &claim_usage, &links, &problems);
 
     let rows = apps.apps().into_iter().map(|app| {
         let state = problems.state_of(&ObjectName::of_app(&app.name), &app.state_at(context.now));
+        let is_service = project_names::is_service(&app.object);
         AppRow {
             name: app.name.clone(),
+            is_service,
             health: state.health,
             state: state.text,
             urls: addresses.external(app).into_iter().map(|address| address.url).collect(),
             sleep: app.sleep_setting(),
-            recoverable: recovery::summary(&recovery, &app.name, context.now),
+            // The line of a project answers for its services.
+            recoverable: if is_service {
+                StateText::default()
+            } else {
+                recovery::summary(&recovery, &app.name, context.now)
+            },
         }
     });
+
+    let mut statuses = Vec::new();
+    if workloads.shown().is_some() && pods.shown().is_some() {
+        statuses = summarize(&AppInputs {
+            workloads: apps.apps().into_iter().filter_map(|app| app.facts.as_ref()).collect(),
+            pods: items_of(&pods).iter().filter_map(|pod| pod.facts.as_ref()).collect(),
+            problems: context.problems.shown().map(Rc::as_ref),
+            recovery: recovery.shown().map(Rc::as_ref),
+        });
+    }
+
     Ok(ClusterView {
         apps: map_part(&workloads, |_| rows.collect()),
+        groups: statuses.iter().map(group).collect(),
         nodes: map_part(&nodes, |nodes| {
             boxes(nodes, has_all_pods.then(|| items_of(&pods)), [&node_usage, &pod_usage], &problems)
         }),
@@ -94,6 +116,24 @@ pub async fn view(context: &ViewContext<'_>, route: &PageRoute) -> Result<Cluste
         problems: map_part(&context.problems, |list| problem_report(list, &problems, only_namespaces.is_empty())),
         only_namespaces,
     })
+}
+
+fn group(status: &AppStatus) -> AppGroup {
+    let health = match status.availability {
+        Availability::Serving => Health::Good,
+        Availability::Degraded => Health::Warning,
+        Availability::Down => Health::Failing,
+        Availability::Asleep => Health::Asleep,
+        Availability::Stopped | Availability::JobsOnly => Health::Neutral,
+    };
+
+    AppGroup {
+        namespace: status.app.namespace.clone(),
+        is_project: status.app.is_project,
+        state: StateText::new(health, status.state_text()),
+        versions: status.versions_text(),
+        recoverable: recovery::state_of(&status.recovery),
+    }
 }
 
 fn problem_report(list: &ProblemList, problems: &ProblemIndex, is_whole_cluster: bool) -> ProblemReport {

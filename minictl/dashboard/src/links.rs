@@ -1,8 +1,11 @@
 //! Links workloads, PVCs, Services and routes to the apps (top-level workloads) that the dashboard shows them with.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
+use minictl_core::view::project_names::ProjectNames;
 use minipod_dashboard_html::AppName;
+use minipod_proto::v1::PersistentVolumeClaim;
 
 use super::addresses::AddressIndex;
 use super::workloads::AppIndex;
@@ -46,11 +49,20 @@ impl ObjectName {
 
 /// The apps that own, use or serve each object.
 #[derive(Default)]
-pub struct AppLinks(BTreeMap<ObjectName, BTreeSet<AppName>>);
+pub struct AppLinks {
+    apps: BTreeMap<ObjectName, BTreeSet<AppName>>,
+    /// What Compose projects call these objects.
+    pub names: ProjectNames,
+}
 
 impl AppLinks {
-    pub fn new<'a>(apps: &AppIndex<'a>, addresses: &AddressIndex<'a>) -> AppLinks {
-        let mut links = AppLinks::default();
+    pub fn new<'a>(
+        apps: &AppIndex<'a>,
+        addresses: &AddressIndex<'a>,
+        claims: &[Rc<PersistentVolumeClaim>],
+    ) -> AppLinks {
+        let names = ProjectNames::new(claims.iter().map(Rc::as_ref), apps.apps().into_iter().map(|app| &app.object));
+        let mut links = AppLinks { names, ..AppLinks::default() };
         for (workload, app) in apps.workloads() {
             links.add(ObjectName::new(workload.kind.name(), &workload.namespace, &workload.name), &app.name);
         }
@@ -65,11 +77,11 @@ impl AppLinks {
     }
 
     fn add(&mut self, object: ObjectName, app: &AppName) {
-        self.0.entry(object).or_default().insert(app.clone());
+        self.apps.entry(object).or_default().insert(app.clone());
     }
 
     pub fn apps_of(&self, object: &ObjectName) -> Vec<AppName> {
-        self.0.get(object).into_iter().flatten().cloned().collect()
+        self.apps.get(object).into_iter().flatten().cloned().collect()
     }
 
     /// The apps that a problem with these objects concerns. Several apps may share a Service, and even more a site, so

@@ -95,7 +95,7 @@ async fn present_pod(
     );
 
     let summary = PodSummary::new(&pod);
-    let problem_index = context.problem_index(&AppLinks::new(apps, &AddressIndex::default()));
+    let problem_index = context.problem_index(&AppLinks::new(apps, &AddressIndex::default(), &[]));
     let tile = summary.to_tile(apps.name_of(summary.owner.as_ref()), &problem_index, context.now);
     let mut problems = problem_index.rows;
     let own_routes = [PageRoute::pod(&tile.namespace, &tile.name), PageRoute::Node(tile.node.clone())];

@@ -4,6 +4,7 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
+use minictl_core::apps::PodFacts;
 use minictl_core::container_states::{terminated_state, waiting_state};
 use minictl_core::view::{age, injected_sidecars, pod_status};
 use minipod_dashboard_html::{AppName, Health, PodTile, StateText, UsageSample};
@@ -30,6 +31,8 @@ pub struct PodSummary {
     /// The pod's tile in the overview, with the app and age left empty.
     pub tile: PodTile,
     pub owner: Option<WorkloadName>,
+    /// Its share in the status of its project or namespace.
+    pub facts: Option<PodFacts>,
     created: Option<Time>,
     /// The resources that the pod holds on its node.
     pub requests: NodeAmounts,
@@ -83,6 +86,7 @@ impl PodSummary {
                 ..PodTile::default()
             },
             owner: WorkloadName::owner_of(pod.meta()),
+            facts: PodFacts::of(pod),
             created: pod.meta().creation_timestamp,
             requests: if pod.is_terminal() { NodeAmounts::default() } else { requests },
             sidecars: sidecars.collect(),

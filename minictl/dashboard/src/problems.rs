@@ -26,7 +26,12 @@ impl ProblemIndex {
             for problem in problems {
                 let objects = concerned_objects(problem);
                 let apps = links.apps_concerned(&objects);
-                index.add(ProblemRow { is_pending, ..row(problem, apps, now) }, objects);
+
+                let mut row = ProblemRow { is_pending, ..row(problem, apps, now) };
+                if let Some((title, _)) = links.names.title(&problem.object_kind, &problem.namespace, &problem.name) {
+                    row.object = title;
+                }
+                index.add(row, objects);
             }
         }
         index

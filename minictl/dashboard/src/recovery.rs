@@ -3,7 +3,8 @@
 use std::rc::Rc;
 
 use minictl_core::error::CliError;
-use minictl_core::volumes::view::recovery::{self, Recoverable};
+use minictl_core::view::project_names::ProjectNames;
+use minictl_core::volumes::view::recovery::{self, Recoverable, RecoveryVerdict};
 use minipod_dashboard_html::{AppName, Health, LabeledValue, RecoveryItem, StateText, ViewPart};
 use minipod_proto::v1::{AppRecovery, ProblemSubject, RecoveryGap, RecoveryPart, RecoveryReport, Time};
 
@@ -31,29 +32,33 @@ fn is_same(subject: &ProblemSubject, name: &AppName) -> bool {
 /// An app's cell in the list of apps, such as `yes, 3h old`.
 pub fn summary(report: &ViewPart<Rc<RecoveryReport>>, name: &AppName, now: Time) -> StateText {
     let Some(app) = report.shown().and_then(|report| entry_of(report, name)) else { return StateText::default() };
-    let answer = Recoverable::of(app);
-    let age = recovery::oldest_age(app, now);
 
-    match answer {
-        Recoverable::Yes if age.is_empty() => StateText::new(Health::Good, "yes"),
-        Recoverable::Yes => StateText::new(Health::Good, format!("yes, {age}")),
-        _ => StateText::new(health_of(recovery::gaps(app)), answer.word()),
-    }
+    state_of(&RecoveryVerdict::new(&[app], now))
 }
 
 /// An app that nobody has tried to protect gets no warning.
+pub fn state_of(verdict: &RecoveryVerdict) -> StateText {
+    let health = match verdict.answer {
+        Recoverable::Yes => Health::Good,
+        _ if verdict.has_unexpected_gap => Health::Warning,
+        _ => Health::Neutral,
+    };
+
+    StateText::new(health, verdict.to_string())
+}
+
 fn health_of<'a>(mut gaps: impl Iterator<Item = &'a RecoveryGap>) -> Health {
     if gaps.any(|gap| gap.is_unexpected) { Health::Warning } else { Health::Neutral }
 }
 
 /// One item for each part of an app.
-pub fn items(report: &RecoveryReport, name: &AppName, now: Time) -> Vec<RecoveryItem> {
+pub fn items(report: &RecoveryReport, name: &AppName, names: &ProjectNames, now: Time) -> Vec<RecoveryItem> {
     let parts = entry_of(report, name).into_iter().flat_map(|app| &app.parts);
 
-    parts.map(|part| item(part, now)).collect()
+    parts.map(|part| item(part, recovery::part_title(part, &name.namespace, names), now)).collect()
 }
 
-fn item(part: &RecoveryPart, now: Time) -> RecoveryItem {
+fn item(part: &RecoveryPart, title: String, now: Time) -> RecoveryItem {
     let state = match Recoverable::of_part(part) {
         _ if part.copies.is_empty() => StateText::new(health_of(part.gaps.iter()), recovery::absence(part)),
         Recoverable::Yes => StateText::new(Health::Good, "recoverable"),
@@ -81,5 +86,5 @@ fn item(part: &RecoveryPart, now: Time) -> RecoveryItem {
         }
     }
 
-    RecoveryItem { title: recovery::part_title(part), state, facts, commands }
+    RecoveryItem { title, state, facts, commands }
 }

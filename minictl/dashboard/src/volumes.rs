@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use minictl_core::error::CliError;
+use minictl_core::view::project_names::DataName;
 use minipod_dashboard_html::{StateText, VolumeRow};
 use minipod_proto::Resource;
 use minipod_proto::v1::PersistentVolumeClaim;
@@ -53,16 +54,23 @@ pub fn rows(
 ) -> Vec<VolumeRow> {
     let rows = claims.iter().map(|claim| {
         let name = ObjectName::of_claim(claim.namespace(), claim.name());
+        let data = links.names.data(claim.namespace(), claim.name());
         VolumeRow {
+            title: if data.is_plain() { String::new() } else { data.label_with_users() },
+            is_of_project: data.app.is_project,
             namespace: claim.namespace().to_owned(),
             name: claim.name().to_owned(),
             node: claim.node().unwrap_or_default().to_owned(),
             app: links.apps_of(&name).into_iter().next(),
             state: problems.state_of(&name, &StateText::default()),
             used_bytes: used_bytes.get(&name).copied(),
-            // An unreadable record is a problem, which the state shows.
-            size_bytes: claim.capacity_bytes().unwrap_or_else(|_| claim.size_bytes()),
+            size_bytes: size_bytes(claim, &data),
         }
     });
     rows.collect()
+}
+
+/// 0 for a PVC that stands for host paths, whose size nobody has chosen. An unreadable record is shown elsewhere.
+pub fn size_bytes(claim: &PersistentVolumeClaim, data: &DataName) -> u64 {
+    if data.holds_data() { claim.capacity_bytes().unwrap_or_else(|_| claim.size_bytes()) } else { 0 }
 }

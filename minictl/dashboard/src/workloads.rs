@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use minictl_core::apps::{WorkloadFacts, pod_counts};
 use minictl_core::fields;
 use minictl_core::rollouts::view::progress::{self, UpdateProgress};
 use minictl_core::view::age;
-use minipod_api_types::{CronJob, DaemonSet, Deployment, ReplicaSet, ReplicationController, StatefulSet};
+use minipod_api_types::CronJob;
 use minipod_dashboard_html::{AppName, Health, StateText};
 use minipod_proto::sleep::{CannotWake, Settings, Sleeping, State};
 use minipod_proto::v1::{Object, ObjectMeta, Time};
@@ -52,6 +53,8 @@ pub struct WorkloadSummary {
 pub struct AppSummary {
     pub name: AppName,
     pub object: Object,
+    /// Its share in the status of its project or namespace.
+    pub facts: Option<WorkloadFacts>,
     state: StateText,
     /// The labels of its first pod.
     pub labels: BTreeMap<String, String>,
@@ -75,6 +78,7 @@ impl AppSummary {
         let pods = templates::pods_of(&object);
         AppSummary {
             name: AppName { namespace: namespace.clone(), name: name.clone(), kind: kind.name().to_ascii_lowercase() },
+            facts: WorkloadFacts::of(&object),
             state: state(*kind, &object),
             labels: pods.first().map(|pod| pod.meta().labels.clone()).unwrap_or_default(),
             claims: pods.iter().flat_map(claims::of_pod).map(str::to_owned).collect(),
@@ -123,28 +127,6 @@ fn state(kind: Kind, object: &Object) -> StateText {
         _ if ready < wanted => StateText::new(Health::Warning, counts),
         (_, Some(UpdateProgress::InProgress(_))) => StateText::new(Health::Changing, format!("{counts}, rolling out")),
         _ => StateText::new(Health::Good, counts),
-    }
-}
-
-/// The ready and desired pod counts. `None` for kinds whose pods run to completion.
-fn pod_counts(kind: Kind, object: &Object) -> Option<(i64, i64)> {
-    macro_rules! replicas {
-        ($kind:ident) => {{
-            let $kind { spec, status, .. } = $kind::of(object);
-            Some((status.ready_replicas, spec.replicas))
-        }};
-    }
-
-    match kind {
-        Kind::Deployment => replicas!(Deployment),
-        Kind::StatefulSet => replicas!(StatefulSet),
-        Kind::ReplicaSet => replicas!(ReplicaSet),
-        Kind::ReplicationController => replicas!(ReplicationController),
-        Kind::DaemonSet => {
-            let status = DaemonSet::of(object).status;
-            Some((status.number_ready, status.desired_number_scheduled))
-        }
-        _ => None,
     }
 }
 

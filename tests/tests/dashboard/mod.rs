@@ -26,7 +26,7 @@ use browser::{Browser, BrowserTab, LAPTOP, PHONE, WindowSize};
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 const IS_ALL_WELL: &str = "!!document.querySelector('.all-well')?.checkVisibility()";
 /// Both idle apps in `sleep.yaml` are asleep: `notes` is frozen, and `wiki` is scaled to zero.
-const ARE_BOTH_ASLEEP: &str = "document.querySelectorAll('#apps .asleep').length === 2 \
+const ARE_BOTH_ASLEEP: &str = "document.querySelectorAll('#apps td .asleep').length === 2 \
     && document.querySelector('.tile.asleep') && !document.querySelector('.tile[data-key^=wiki], .changing')";
 
 /// A running `minictl ui`, and the browser's tunnel to it.

@@ -75,7 +75,7 @@ pub(crate) fn subject(kind: Kind, meta: &ObjectMeta) -> ProblemSubject {
 }
 
 /// The project that has created an object.
-fn project_of(meta: &ObjectMeta) -> Option<ProblemSubject> {
+pub(crate) fn project_of(meta: &ObjectMeta) -> Option<ProblemSubject> {
     let name = meta.labels.get(PROJECT_LABEL).filter(|name| **name == meta.namespace)?;
 
     Some(ProblemSubject { kind: PROJECT_KIND.to_owned(), namespace: name.clone(), name: name.clone() })

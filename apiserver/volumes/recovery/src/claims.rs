@@ -10,9 +10,10 @@ use minipod_proto::{
     v1::{PersistentVolumeClaim as Claim, RecoveryCopy, Time, recovery_copy, recovery_gap::Effect, recovery_part},
     volume_data::DataRecord,
 };
+use minipod_volume_binding::host_claims::is_host_claim;
 
 use crate::{
-    apps::App,
+    apps::{App, project_of},
     commands::minictl,
     context::Context,
     need::{Content, Need},
@@ -20,11 +21,12 @@ use crate::{
 };
 
 pub(crate) fn assess(context: &Context<'_>, app: &App, claim: &Claim) -> Part {
-    let label = format!("PVC {}", claim.name());
     let data = match claim.data() {
         Ok(data) => data,
         Err(error) => return with_unreadable_record(claim, &error),
     };
+
+    let label = label_of(claim, &data);
 
     // A backup on the node that has lost the data is as good as any other.
     let is_intact = !claim.is_lost() && data.volume_damage.is_empty();
@@ -47,6 +49,16 @@ pub(crate) fn assess(context: &Context<'_>, app: &App, claim: &Claim) -> Part {
     }
 
     part
+}
+
+/// Users know their folders, but not the PVCs that minipod creates to stand for them.
+fn label_of(claim: &Claim, data: &DataRecord) -> String {
+    let is_generated = project_of(claim.meta()).is_some() || is_host_claim(claim);
+
+    match &data.host_paths {
+        Some(paths) if is_generated => format!("the data in {}", paths.absolute().join(", ")),
+        _ => format!("PVC {}", claim.name()),
+    }
 }
 
 /// No backup or standby sync includes such a PVC, and none of its copies can be restored into it.

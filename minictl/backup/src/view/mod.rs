@@ -4,12 +4,13 @@
 pub mod json;
 pub mod status_json;
 
+use minictl_core::view::project_names::ProjectNames;
 use minictl_core::view::table::Table;
 use minictl_core::view::text::counted;
 use minictl_core::view::{age, text};
 pub use minipod_proto::data_kinds::scope_option;
 use minipod_proto::data_kinds::{BackupDestination, PlanSpec};
-use minipod_proto::v1::{BackupSummary, Time, VerifiedBackups, destination_usage};
+use minipod_proto::v1::{BackupSummary, Time, VerifiedBackups, backup_summary, destination_usage};
 
 /// One row per backup. A cluster backup lists namespaces, whose own backups contain the PVCs and objects.
 pub fn table(backups: &[BackupSummary], is_of_cluster: bool, is_wide: bool, now: Time) -> Table {
@@ -37,7 +38,7 @@ pub fn table(backups: &[BackupSummary], is_of_cluster: bool, is_wide: bool, now:
         cells.push(completeness(backup).to_owned());
         cells.push(backup.left_out.len().to_string());
         if is_wide {
-            let claims = backup.claims.iter().map(|it| format!("{} (snapshot {:.8})", it.name, it.snapshot));
+            let claims = backup.claims.iter().map(describe_copy);
             let content = list(backup.namespaces.iter().cloned().chain(claims).collect());
             let left_out = list(backup.left_out.clone());
             cells.extend([time.to_string(), backup.plan.clone(), backup.author.clone(), content, left_out]);
@@ -46,6 +47,16 @@ pub fn table(backups: &[BackupSummary], is_of_cluster: bool, is_wide: bool, now:
     }
 
     table
+}
+
+/// A PVC that stands for host paths appears under those that the backup has.
+fn describe_copy(copy: &backup_summary::Claim) -> String {
+    let backup_summary::Claim { name, snapshot, host_paths, .. } = copy;
+    if host_paths.is_empty() {
+        return format!("{name} (snapshot {snapshot:.8})");
+    }
+
+    format!("{} (PVC {name}, snapshot {snapshot:.8})", host_paths.join(", "))
 }
 
 fn completeness(backup: &BackupSummary) -> &'static str {
@@ -72,7 +83,8 @@ pub fn hooks(plan: &PlanSpec) -> Option<String> {
 }
 
 /// Says whether a new backup is complete, and otherwise what it has and lacks.
-pub fn outcome(backup: &BackupSummary, location: &str) -> String {
+/// `namespace` is empty for a backup of the cluster.
+pub fn outcome(backup: &BackupSummary, location: &str, namespace: &str, names: &ProjectNames) -> String {
     let name = &backup.name;
     if backup.is_complete() {
         return format!("backup {name} complete: {location}");
@@ -83,10 +95,26 @@ pub fn outcome(backup: &BackupSummary, location: &str) -> String {
         Some(namespace) => format!("namespace {namespace}"),
         // The names of claims have no spaces.
         None if key.contains(' ') => key.clone(),
-        None => format!("PVC {key}"),
+        None => match key.split_once('/') {
+            Some((namespace, claim)) => names.data(namespace, claim).subject(),
+            None => names.data(namespace, key).title(),
+        },
     });
     let lacks = or(&Vec::from_iter(lacking).join(", "), "a part of its data");
     format!("backup {name} is incomplete: {location}. It has {has}, and lacks {lacks}")
+}
+
+/// What a backup of a namespace has of a Compose project's data, such as `./photos of service web; volume db`.
+pub fn project_data(backup: &BackupSummary, namespace: &str, names: &ProjectNames) -> String {
+    let mut parts = Vec::new();
+    for copy in &backup.claims {
+        let data = names.data(namespace, &copy.name);
+        if data.holds_data() || !copy.host_paths.is_empty() {
+            parts.push(data.label_with_users());
+        }
+    }
+
+    or(&parts.join("; "), "no data")
 }
 
 /// A sentence for each part of a backup that cannot be restored.

@@ -35,6 +35,7 @@ fn interpolate_text(loading: &LoadContext, node: &mut YamlNode, path: &[&str]) {
             for name in expansion.unset {
                 loading.note_unset(&location, &key, &name);
             }
+            node.written = node.text().map(Into::into);
             node.variable = expansion.variable.map(Into::into);
             node.value = YamlValue::Text(expansion.text);
         }

@@ -37,6 +37,8 @@ pub(crate) struct YamlNode {
     pub tag: Option<MergeTag>,
     /// The first variable that was substituted into this value.
     pub variable: Option<Rc<str>>,
+    /// The text before interpolation, if it had a `$`.
+    pub written: Option<Rc<str>>,
 }
 
 pub(crate) type YamlMap = BTreeMap<String, YamlNode>;
@@ -57,7 +59,7 @@ pub(crate) enum YamlValue {
 
 impl YamlNode {
     pub fn new(origin: &Rc<FileOrigin>, line: usize, value: YamlValue) -> Self {
-        Self { value, origin: origin.clone(), line, tag: None, variable: None }
+        Self { value, origin: origin.clone(), line, tag: None, variable: None, written: None }
     }
 
     /// Creates a node with a different value, but the same source line and variable.

@@ -1,12 +1,17 @@
 //! Lists the PVCs that a Compose project declares, and where each comes from. This does not
 //! translate the project into objects, so it also works for files that `minictl compose up` would reject.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use minipod_compose_file::{ComposeProject, ComposeVolume, MountSource};
 
 use crate::{
-    data_layout::{HOST_PATH_CLAIM_PREFIX, NODE_CLAIM, PROJECT_PATHS_CLAIM, TREE_CLAIM, anonymous_claim},
+    data_layout::{
+        HOST_PATH_CLAIM_PREFIX, NODE_CLAIM, PROJECT_PATHS_CLAIM, TREE_CLAIM, TREE_DIRECTORY, anonymous_claim,
+    },
     names::{directory_claim, label_of, object_name, short_hash},
 };
 
@@ -131,4 +136,10 @@ pub fn is_bind_mount_name(claim: &str) -> bool {
         || inner == "dir"
         || inner.starts_with("dir-")
         || [TREE_CLAIM, HOST_PATH_CLAIM_PREFIX].iter().any(|prefix| claim.starts_with(prefix))
+}
+
+/// The path below the project directory of which a path in the uploaded tree is a copy.
+#[must_use]
+pub fn uploaded_source(sub_path: &str) -> Option<&str> {
+    Path::new(sub_path).strip_prefix(TREE_DIRECTORY).ok()?.to_str()
 }

@@ -67,7 +67,7 @@ mod updates;
 mod workload;
 
 pub use data_layout::NODE_CLAIM;
-pub use declared::{DeclaredClaim, declared_claims, is_bind_mount_name, volume_claims};
+pub use declared::{DeclaredClaim, declared_claims, is_bind_mount_name, uploaded_source, volume_claims};
 pub use facts::ClusterFacts;
 pub use local::{LocalEntry, LocalFiles, PinnedImages};
 pub use names::object_name;

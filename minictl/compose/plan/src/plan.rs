@@ -13,6 +13,8 @@ pub const SERVICE_LABEL: &str = "compose.minipod.dev/service";
 /// The Job annotation that holds a hash of the pod template, environment variables and files. Jobs are immutable, so an
 /// existing Job with a different hash must be deleted before the new one is created.
 pub const FINGERPRINT_ANNOTATION: &str = "compose.minipod.dev/fingerprint";
+/// The annotation of a workload that `compose stop` has stopped.
+pub const STOP_ANNOTATION: &str = "compose.minipod.dev/stopped";
 
 /// The kinds that a translation generates, except namespaces and PVCs, in deletion order. The policies that protect the
 /// pods come last.

@@ -1,19 +1,21 @@
-//! `compose ls`: lists the projects of a cluster.
+//! `compose ls`: lists the projects of a cluster, each with Docker's columns and its [status](AppStatus).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Args;
+use minictl_core::apps::{self, AppStatus};
 use minictl_core::args::JsonArgs;
 use minictl_core::connection::Connection;
 use minictl_core::console::{print, print_json_items, print_json_line};
 use minictl_core::error::CliError;
+use minictl_core::view::project_names::AppId;
 use minictl_core::view::table::Table;
 use minictl_core::view::text;
 use minipod_client::{ClientError, Query};
 use minipod_compose::{PROJECT_LABEL, object_name};
 use minipod_proto::annotation_record::AnnotationRecord;
-use minipod_proto::v1::{Object, ObjectMeta, Pod};
+use minipod_proto::v1::{Object, Pod};
 use minipod_proto::{Kind, Resource};
 use serde::Serialize;
 
@@ -45,19 +47,50 @@ pub struct ProjectReport {
     pub name: String,
     pub status: String,
     pub config_files: String,
+    /// Docker lacks these fields.
+    #[serde(flatten)]
+    app: Option<AppReport>,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct AppReport {
+    state: &'static str,
+    faults: Vec<String>,
+    recoverable: &'static str,
+    versions: BTreeSet<String>,
+    #[serde(skip)]
+    cells: [String; 3],
+}
+
+impl AppReport {
+    fn new(status: &AppStatus) -> AppReport {
+        AppReport {
+            state: status.availability.word(),
+            faults: status.faults.clone(),
+            recoverable: status.recovery.answer.word(),
+            versions: status.versions.clone(),
+            cells: [status.state_text(), status.recovery.to_string(), status.versions_text()],
+        }
+    }
 }
 
 /// `project` is the name from `-p` or `-n`. A user who may not list all namespaces gets only that one, or the context's.
 pub async fn run(connection: &Connection, project: Option<&str>, options: &ComposeLsArgs) -> Result<(), CliError> {
+    let mut namespace = String::new();
     let (workloads, pods) = match list(connection, Query::all()).await {
         Err(ClientError::Denied { .. }) => {
-            let namespace = project.map_or_else(|| connection.namespace.clone(), object_name);
+            namespace = project.map_or_else(|| connection.namespace.clone(), object_name);
             list(connection, Query::namespace(&namespace)).await?
         }
         listed => listed?,
     };
     annotations::warn_of_unreadable(&workloads);
-    let reports = reports(workloads, pods, options.all);
+
+    let has_only_names = options.quiet && !options.output.is_json();
+    let statuses =
+        if has_only_names { Vec::new() } else { apps::of_objects(connection, &namespace, &workloads, &pods).await };
+    let reports = reports(workloads, pods, &statuses, options.all);
 
     if options.output.is_json() {
         print_json_items(reports)
@@ -66,9 +99,10 @@ pub async fn run(connection: &Connection, project: Option<&str>, options: &Compo
     } else if options.format == DockerFormat::Json {
         print_json_line(&reports)
     } else {
-        let mut table = Table::new(&["NAME", "STATUS", "CONFIG FILES"]);
+        let mut table = Table::new(&["NAME", "STATUS", "CONFIG FILES", "STATE", "RECOVERABLE", "VERSIONS"]);
         for report in reports {
-            table.row([report.name, report.status, report.config_files]);
+            let of_app = report.app.into_iter().flat_map(|app| app.cells);
+            table.row([report.name, report.status, report.config_files].into_iter().chain(of_app));
         }
         print(&table.render(true))
     }
@@ -86,17 +120,12 @@ async fn list(connection: &Connection, scope: Query) -> Result<(Vec<Object>, Vec
     Ok(([deployments.items, jobs.items].concat(), pods.items))
 }
 
-/// Objects that were restored into another namespace belong to no project.
-fn is_in_own_namespace(meta: &ObjectMeta) -> bool {
-    meta.labels.get(PROJECT_LABEL) == Some(&meta.namespace)
-}
-
-pub fn reports(workloads: Vec<Object>, pods: Vec<Pod>, shows_all: bool) -> Vec<ProjectReport> {
+pub fn reports(workloads: Vec<Object>, pods: Vec<Pod>, statuses: &[AppStatus], shows_all: bool) -> Vec<ProjectReport> {
     let mut projects: BTreeMap<String, DeployedProject> = BTreeMap::new();
-    for workload in workloads.into_iter().filter(|workload| is_in_own_namespace(workload.meta())) {
+    for workload in workloads.into_iter().filter(|workload| AppId::of(workload.meta()).is_project) {
         projects.entry(workload.meta().namespace.clone()).or_default().workloads.push(workload);
     }
-    for pod in pods.into_iter().filter(|pod| is_in_own_namespace(pod.meta())) {
+    for pod in pods.into_iter().filter(|pod| AppId::of(pod.meta()).is_project) {
         projects.entry(pod.namespace().to_owned()).or_default().pods.push(pod);
     }
 
@@ -120,7 +149,9 @@ pub fn reports(workloads: Vec<Object>, pods: Vec<Pod>, shows_all: bool) -> Vec<P
         }
         files.extend(origins.iter().flat_map(ObjectOrigin::paths));
 
+        let status = statuses.iter().find(|status| status.app.is_project && status.app.namespace == *namespace);
         reports.push(ProjectReport {
+            app: status.map(AppReport::new),
             name: origins.first().map_or(namespace, |origin| &origin.project).clone(),
             status: count_states(&containers),
             config_files: Vec::from_iter(files.iter().map(|file| file.to_string_lossy())).join(","),

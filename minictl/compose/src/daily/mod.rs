@@ -5,6 +5,7 @@
 //! reports edits that do not arrive, or break a service. `up` and `down` use [`stopped`], [`scaling`] and [`run_pods`].
 
 pub mod build;
+mod command_line;
 mod containers;
 mod deployed;
 mod edited_files;

@@ -12,12 +12,13 @@ use minictl_core::view::table::Table;
 use minictl_core::view::text;
 use minipod_api_types::{Service, ServiceType};
 use minipod_compose::object_name;
-use minipod_compose_file::ComposeOptions;
+use minipod_compose_file::{ComposeOptions, ComposeProject};
 use minipod_proto::publishing::Publication;
 use minipod_proto::v1::{Object, Pod, Time};
 use minipod_proto::{Kind, Resource, node_loss, templates};
 use serde::Serialize;
 
+use super::command_line::CommandSecrets;
 use super::containers::{self, ContainerPlace, ServiceContainer};
 use super::deployed::DeployedProject;
 use super::run_pods::run_of;
@@ -113,7 +114,8 @@ pub async fn run(connection: &Connection, project: &ComposeOptions, options: &Co
 
     let now = Time::from(minipod_clock::now());
     annotations::warn_of_unreadable(&project.workloads);
-    let reports = options.reports(&project, &services, now);
+    let secrets = CommandSecrets::read(connection, &project).await;
+    let reports = options.reports(&project, &services, &secrets, now);
     if options.output.is_json() {
         print_json_items(reports)
     } else if options.format == DockerFormat::Json && !options.quiet && !options.services_only {
@@ -137,9 +139,15 @@ impl ComposePsArgs {
     }
 
     /// `services` are the project's Service objects.
-    pub fn reports(&self, project: &DeployedProject, services: &[Object], now: Time) -> Vec<ContainerReport> {
+    pub fn reports(
+        &self,
+        project: &DeployedProject,
+        services: &[Object],
+        secrets: &CommandSecrets,
+        now: Time,
+    ) -> Vec<ContainerReport> {
         let shown = containers::of_project(project).into_iter().filter(|container| self.shows(container));
-        shown.map(|container| report(&project.files.name, &container, services, now)).collect()
+        shown.map(|container| report(&project.files, &container, services, secrets, now)).collect()
     }
 
     pub fn render(&self, reports: &[ContainerReport], now: Time) -> String {
@@ -174,7 +182,13 @@ impl ComposePsArgs {
     }
 }
 
-fn report(project: &str, container: &ServiceContainer<'_>, services: &[Object], now: Time) -> ContainerReport {
+fn report(
+    files: &ComposeProject,
+    container: &ServiceContainer<'_>,
+    services: &[Object],
+    secrets: &CommandSecrets,
+    now: Time,
+) -> ContainerReport {
     let (mut pod, meta) = match &container.place {
         ContainerPlace::Pod(pod) => ((*pod).clone(), pod.meta()),
         ContainerPlace::Stopped(workload, _) | ContainerPlace::Asleep(workload) => {
@@ -194,9 +208,9 @@ fn report(project: &str, container: &ServiceContainer<'_>, services: &[Object], 
     ContainerReport {
         id: pod.name().to_owned(),
         name: pod.name().to_owned(),
+        command: secrets.command_line(&spec, files.services.get(&container.service)),
         image: spec.image,
-        command: [spec.command, spec.args].concat().join(" "),
-        project: project.to_owned(),
+        project: files.name.clone(),
         service: container.service.clone(),
         created_at: meta.creation_timestamp,
         state: container.state.name(),

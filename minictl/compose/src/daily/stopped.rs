@@ -8,6 +8,7 @@ use minictl_core::console::print_progress;
 use minictl_core::error::{CliError, if_found};
 use minictl_core::objects;
 use minipod_api_types::{Deployment, Job};
+use minipod_compose::STOP_ANNOTATION;
 use minipod_proto::annotation_record::AnnotationRecord;
 use minipod_proto::v1::{Object, Pod, Time};
 use minipod_proto::{Kind, Resource, container_exits, stop_timeout};
@@ -16,8 +17,6 @@ use serde_json::{Value, json};
 
 use crate::annotations;
 use crate::stored;
-
-pub const STOP_ANNOTATION: &str = "compose.minipod.dev/stopped";
 
 /// The value of [`STOP_ANNOTATION`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,16 +3,19 @@
 use std::collections::BTreeSet;
 
 use minictl_core::objects;
-use minipod_compose::{ClusterFacts, ComposePlan, FINGERPRINT_ANNOTATION, PROJECT_LABEL, PinnedImages, SERVICE_LABEL};
+use minipod_compose::{
+    ClusterFacts, ComposePlan, FINGERPRINT_ANNOTATION, PROJECT_LABEL, PinnedImages, SERVICE_LABEL, STOP_ANNOTATION,
+};
 use minipod_compose_file::{ComposeOptions, ComposeProject, InputsInMemory, load_project};
 use minipod_proto::v1::{Object, Pod, Time};
 use minipod_proto::{Kind, Resource, manifest, templates};
 use serde_json::{Value, json};
 
+use super::command_line::CommandSecrets;
 use super::deployed::DeployedProject;
 use super::order::{DependencyGraph, start_waves};
 use super::progress::{StartProgress, of_workload};
-use super::stopped::{STOP_ANNOTATION, start_patch, stop_patch};
+use super::stopped::{start_patch, stop_patch};
 use super::{UpScaleArgs, apply_scale, build, exec, logs, ls, ps};
 use crate::exits::RequestedStart;
 use crate::project;
@@ -120,10 +123,19 @@ seed-b   app:1   \"serve --with-a-long…\"   seed      5s ago    Exited (3) 5s 
         ("--status exited", table),
     ] {
         let options: ps::ComposePsArgs = parse(words).expect(words);
-        assert_eq!(options.render(&options.reports(&shop(), &services, now), now), expected, "{words}");
+        assert_eq!(
+            options.render(&options.reports(&shop(), &services, &CommandSecrets::default(), now), now),
+            expected,
+            "{words}"
+        );
     }
 
-    let reports = json!(parse::<ps::ComposePsArgs>("web").expect("valid").reports(&shop(), &services, now));
+    let reports = json!(parse::<ps::ComposePsArgs>("web").expect("valid").reports(
+        &shop(),
+        &services,
+        &CommandSecrets::default(),
+        now
+    ));
     assert_eq!(reports[0]["Status"], "Up 5s");
     assert_eq!(reports[0]["Ports"], "0.0.0.0:8080->80/tcp");
     assert_eq!(reports[0]["Publishers"][0]["PublishedPort"], 8080);
@@ -143,7 +155,12 @@ fn ps_invents_no_exit_while_a_stop_is_incomplete() {
         (vec![stopped], vec![], "-a", "Exited (255) <unknown> ago"),
     ] {
         let project = DeployedProject { workloads, pods, ..DeployedProject::default() };
-        let reports = json!(parse::<ps::ComposePsArgs>(words).expect(words).reports(&project, &[], now));
+        let reports = json!(parse::<ps::ComposePsArgs>(words).expect(words).reports(
+            &project,
+            &[],
+            &CommandSecrets::default(),
+            now
+        ));
         assert_eq!((reports[0]["Status"].as_str(), reports.get(1)), (Some(expected), None));
     }
 }
@@ -159,13 +176,18 @@ fn ps_shows_the_number_of_a_named_target_port() {
     project.pods[0].spec_mut().containers[0].ports.push(port);
 
     let options = parse::<ps::ComposePsArgs>("web").expect("valid");
-    assert_eq!(json!(options.reports(&project, &services, Time::default()))[0]["Ports"], "0.0.0.0:81->8080/tcp");
+    assert_eq!(
+        json!(options.reports(&project, &services, &CommandSecrets::default(), Time::default()))[0]["Ports"],
+        "0.0.0.0:81->8080/tcp"
+    );
 }
 
 #[test]
 fn ls_counts_states_and_hides_stopped_projects() {
     let statuses = |project: DeployedProject, shows_all| {
-        Vec::from_iter(ls::reports(project.workloads, project.pods, shows_all).into_iter().map(|report| report.status))
+        Vec::from_iter(
+            ls::reports(project.workloads, project.pods, &[], shows_all).into_iter().map(|report| report.status),
+        )
     };
     let stopped = || DeployedProject { pods: Vec::new(), ..shop() };
 

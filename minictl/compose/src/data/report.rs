@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use minictl_core::view::text;
 use minipod_compose::data_decision::{BestMode, DataSituation};
 use minipod_compose::data_layout::{DataLayout, MountPlace, NODE_CLAIM, PlacedMount, is_system_path};
 
@@ -43,12 +44,7 @@ impl Reporter<'_> {
             self.layout.mounts.iter().filter(|mount| !self.situation.omitted_services.contains(&mount.service));
         let all: BTreeSet<&str> = chosen.filter(|mount| is_meant(mount)).map(|mount| mount.shown.as_str()).collect();
 
-        let first = all.iter().copied().take(MAX_PATHS).collect::<Vec<_>>().join(", ");
-        match all.len() {
-            0 => None,
-            1..=MAX_PATHS => Some(first),
-            count => Some(format!("{first} and {} more", count - MAX_PATHS)),
-        }
+        (!all.is_empty()).then(|| text::first_few(&all, MAX_PATHS))
     }
 
     fn local(&self) -> Option<DataMessage> {

@@ -5,21 +5,26 @@ pub(crate) mod logs;
 pub mod silence;
 pub(crate) mod view;
 
+use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use minipod_proto::manifest;
 use minipod_proto::v1::ProblemList;
+use minipod_proto::{Kind, manifest};
 
 use super::containers::terminal::fit_to_screen;
 use crate::connection::Connection;
 use crate::console::{print, print_escaped, print_note, print_warning};
 use crate::error::CliError;
-use view::{LogLines, PrintedList, is_all_clear, render};
+use crate::projects;
+use crate::view::project_names::{ProjectNames, SERVICE_KINDS};
+use view::{PrintedList, ProblemContext, is_all_clear, render};
 
 /// The polling interval with `--watch`.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The problems of further namespaces keep the API's names.
+const MAX_NAMED_NAMESPACES: usize = 20;
 
 /// The arguments of `minictl problems`.
 #[derive(Debug, Args)]
@@ -57,10 +62,9 @@ pub async fn run(connection: &Connection, options: &ProblemsArgs) -> Result<(), 
         return watch(connection, namespace, options.output, list).await;
     }
     if options.output.is_none() && !options.check {
-        let log_lines = logs::last_lines(connection, &list).await;
-        print(&render(&list, namespace, &log_lines))?;
+        print(&render(&list, namespace, &context_of(connection, &list).await))?;
     } else if options.output.is_some() || !is_all_clear(&list) {
-        print_list(&list, namespace, options.output)?;
+        print_list(connection, &list, namespace, options.output).await?;
     }
     if options.check {
         return if is_all_clear(&list) { Ok(()) } else { Err(CliError::Exit(1)) };
@@ -72,10 +76,39 @@ pub async fn run(connection: &Connection, options: &ProblemsArgs) -> Result<(), 
     Ok(())
 }
 
-fn print_list(list: &ProblemList, namespace: &str, format: Option<ProblemsFormat>) -> Result<(), CliError> {
+/// The log lines and the names for the text of these problems.
+pub(crate) async fn context_of(connection: &Connection, list: &ProblemList) -> ProblemContext {
+    let (log_lines, names) = tokio::join!(logs::last_lines(connection, list), names_of(connection, list));
+
+    ProblemContext { log_lines, names }
+}
+
+async fn names_of(connection: &Connection, list: &ProblemList) -> ProjectNames {
+    let mut namespaces = BTreeSet::new();
+    for problem in list.problems.iter().chain(&list.pending) {
+        let kind = Kind::from_name(&problem.object_kind);
+        if kind.is_some_and(|kind| kind == Kind::PersistentVolumeClaim || SERVICE_KINDS.contains(&kind)) {
+            namespaces.insert(problem.namespace.as_str());
+        }
+    }
+
+    projects::read_names(connection, &Vec::from_iter(namespaces.into_iter().take(MAX_NAMED_NAMESPACES))).await
+}
+
+/// The text for `--watch` and `--check`, which read no logs.
+async fn render_without_logs(connection: &Connection, list: &ProblemList, namespace: &str) -> String {
+    render(list, namespace, &ProblemContext { names: names_of(connection, list).await, ..ProblemContext::default() })
+}
+
+async fn print_list(
+    connection: &Connection,
+    list: &ProblemList,
+    namespace: &str,
+    format: Option<ProblemsFormat>,
+) -> Result<(), CliError> {
     let data = || serde_json::json!(PrintedList::of(list));
     match format {
-        None => print(&render(list, namespace, &LogLines::new())),
+        None => print(&render_without_logs(connection, list, namespace).await),
         Some(ProblemsFormat::Json) => print_escaped(&format!("{:#}\n", data())),
         Some(ProblemsFormat::Yaml) => print_escaped(&manifest::value_to_yaml(data())),
     }
@@ -94,12 +127,12 @@ async fn watch(
     loop {
         let content = Some(ProblemList { now: None, early_reports: Vec::new(), ..list.clone() });
         if is_redrawn {
-            print(&fit_to_screen(&render(&list, namespace, &LogLines::new())))?;
+            print(&fit_to_screen(&render_without_logs(connection, &list, namespace).await))?;
         } else if content != shown {
             if shown.is_some() && !matches!(format, Some(ProblemsFormat::Json)) {
                 print("---\n")?;
             }
-            print_list(&list, namespace, format)?;
+            print_list(connection, &list, namespace, format).await?;
         }
 
         shown = content;

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use minipod_proto::v1::{Problem, ProblemList, ProblemSilence, ProblemSubject, Time};
 use serde::Serialize;
 
+use crate::view::project_names::ProjectNames;
 use crate::view::{age, text};
 
 const WIDTH: usize = 80;
@@ -15,6 +16,13 @@ const KINDS_WITH_SHELL_FIX: [&str; 2] = ["PodTrafficBlocked", "PodNetworkBroken"
 
 /// The last log line of each problem's container, by problem ID. The lines are not escaped.
 pub type LogLines = BTreeMap<String, String>;
+
+/// What the text of problems has beyond the API server's list.
+#[derive(Debug, Default)]
+pub struct ProblemContext {
+    pub log_lines: LogLines,
+    pub names: ProjectNames,
+}
 
 /// The object of a problem, such as `deployment shop/web`.
 pub fn subject(problem: &Problem) -> String {
@@ -31,17 +39,17 @@ pub fn is_all_clear(list: &ProblemList) -> bool {
 }
 
 /// The list for a terminal. `namespace` is that of the request, or empty.
-pub fn render(list: &ProblemList, namespace: &str, log_lines: &LogLines) -> String {
+pub fn render(list: &ProblemList, namespace: &str, context: &ProblemContext) -> String {
     // The caveats (`doubts`) come first, because `--watch` truncates the output to fit the screen.
     let doubts = list.doubts.iter().map(|doubt| wrap(&format!("This list may be old or incomplete: {doubt}."), ""));
     let now = list.now.unwrap_or_default();
     let mut blocks: Vec<String> =
-        doubts.chain(list.problems.iter().map(|problem| block(problem, log_lines, now))).collect();
+        doubts.chain(list.problems.iter().map(|problem| block(problem, context, now))).collect();
     if list.left_out > 0 {
         blocks.push(format!("The list leaves out {} more. With -n it shows one namespace.\n", list.left_out));
     }
 
-    blocks.extend(list.pending.iter().map(|problem| pending_block(problem, log_lines, now)));
+    blocks.extend(list.pending.iter().map(|problem| pending_block(problem, context, now)));
     if !list.pending.is_empty() {
         blocks.push("A pending problem sends an alert only if it lasts.\n".to_owned());
     } else if list.problems.is_empty() {
@@ -55,23 +63,25 @@ pub fn render(list: &ProblemList, namespace: &str, log_lines: &LogLines) -> Stri
 }
 
 /// One lasting problem, for a terminal.
-pub fn block(problem: &Problem, log_lines: &LogLines, now: Time) -> String {
-    marked_block(problem, "", log_lines, now)
+pub fn block(problem: &Problem, context: &ProblemContext, now: Time) -> String {
+    marked_block(problem, "", context, now)
 }
 
 /// One problem that has not lasted long enough to alert, for a terminal.
-pub fn pending_block(problem: &Problem, log_lines: &LogLines, now: Time) -> String {
-    marked_block(problem, " (pending)", log_lines, now)
+pub fn pending_block(problem: &Problem, context: &ProblemContext, now: Time) -> String {
+    marked_block(problem, " (pending)", context, now)
 }
 
-fn marked_block(problem: &Problem, mark: &str, log_lines: &LogLines, now: Time) -> String {
+fn marked_block(problem: &Problem, mark: &str, context: &ProblemContext, now: Time) -> String {
     let age = problem.since.map(|since| format!(", for {}", age::human((now.seconds - since.seconds).max(0))));
     let severity = problem.severity.to_uppercase();
     let kind = &problem.kind;
-    let title = wrap(&format!("{severity} {kind}: {}{}{mark}", subject(problem), age.unwrap_or_default()), "");
+    let named = context.names.title(&problem.object_kind, &problem.namespace, &problem.name);
+    let object = named.map_or_else(|| subject(problem), |(title, app)| format!("{title} of {app}"));
+    let title = wrap(&format!("{severity} {kind}: {object}{}{mark}", age.unwrap_or_default()), "");
 
     let mut details = wrap(&problem.cause, INDENT);
-    if let Some(line) = log_lines.get(&problem.id) {
+    if let Some(line) = context.log_lines.get(&problem.id) {
         // Wrapping would let a container print a line that looks like a suggested command.
         details += &format!("{INDENT}last log line: {}\n", text::line(line));
     }

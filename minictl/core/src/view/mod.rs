@@ -9,6 +9,7 @@ pub mod injected_sidecars;
 pub mod json;
 pub(crate) mod placement;
 pub mod pod_problem;
+pub mod project_names;
 pub(crate) mod scrub;
 pub(crate) mod set_aside;
 pub mod table;

@@ -102,12 +102,20 @@ fn has_pod_affinity(pod: &Pod) -> bool {
 
 /// The kind and the key of the pod's workload, or of a pod without one.
 pub fn workload_of(pod: &Pod) -> String {
-    let Some(owner) = pod.meta().controller() else { return format!("pod {}", pod.key()) };
+    let (kind, name) = workload_kind_and_name(pod).unwrap_or((Kind::Pod.name(), pod.name()));
+
+    format!("{} {}/{name}", kind.to_ascii_lowercase(), pod.namespace())
+}
+
+/// The pod's controller, or the Deployment above it.
+pub fn workload_kind_and_name(pod: &Pod) -> Option<(&str, &str)> {
+    let owner = pod.meta().controller()?;
     // The name of a Deployment's ReplicaSet ends in the hash of its template.
     let hash = pod.meta().labels.get("pod-template-hash").filter(|_| owner.kind == Kind::ReplicaSet.name());
+
     match hash.and_then(|hash| owner.name.strip_suffix(hash.as_str())?.strip_suffix('-')) {
-        Some(deployment) => format!("deployment {}/{deployment}", pod.namespace()),
-        None => format!("{} {}/{}", owner.kind.to_ascii_lowercase(), pod.namespace(), owner.name),
+        Some(deployment) => Some((Kind::Deployment.name(), deployment)),
+        None => Some((owner.kind.as_str(), owner.name.as_str())),
     }
 }
 

@@ -156,6 +156,14 @@ pub fn counted(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
+/// Lists at most `limit` items, and counts the others: `a, b and 3 more`.
+pub fn first_few(items: impl IntoIterator<Item = impl AsRef<str>>, limit: usize) -> String {
+    let items = Vec::from_iter(items);
+    let first = Vec::from_iter(items.iter().take(limit).map(|item| -> &str { item.as_ref() })).join(", ");
+
+    if items.len() > limit { format!("{first} and {} more", items.len() - limit) } else { first }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

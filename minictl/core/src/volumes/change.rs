@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use minipod_proto::data_kinds::{MoveSpec, Phase, Progress, VolumeMove, new_object};
-use minipod_proto::v1::{ObjectMeta, Time};
+use minipod_proto::v1::{ObjectMeta, PersistentVolumeClaim, Time};
 use minipod_proto::volume_data::Role;
 use minipod_proto::{Kind, Resource, claims};
 
@@ -13,10 +13,11 @@ use crate::args::duration_or_unlimited;
 use crate::connection::Connection;
 use crate::console::{print, print_escaped, print_warning};
 use crate::error::CliError;
-use crate::targets;
+use crate::view::project_names::ProjectNames;
 use crate::volumes::app_move;
 use crate::volumes::operations::{self, TimeLimit};
 use crate::volumes::view::volume_data::{standby_age, volume_damage};
+use crate::{projects, targets};
 
 #[derive(Debug, Args)]
 pub struct MoveArgs {
@@ -78,19 +79,25 @@ pub async fn move_claim(connection: &Connection, options: &MoveArgs) -> Result<(
     }
 
     let spec = MoveSpec { claim: name.to_owned(), node: node.unwrap_or_default().to_owned(), ..MoveSpec::default() };
-    print_escaped(&outcome(name, &perform(connection, &spec, options.timeout).await?))
+    let status = perform(connection, &spec, options.timeout).await?;
+
+    let names = projects::read_names(connection, &[claim.namespace()]).await;
+    print_escaped(&outcome(&claim, &status, &names))
 }
 
 /// The message for a successful move.
-fn outcome(claim: &str, status: &Progress) -> String {
+fn outcome(claim: &PersistentVolumeClaim, status: &Progress, names: &ProjectNames) -> String {
+    let moved = names.data(claim.namespace(), claim.name());
+    let subject = if moved.is_plain() { moved.label() } else { moved.subject() };
+
     let Progress { from_node, to_node, .. } = status;
     if from_node == to_node || from_node.is_empty() {
-        return format!("PVC {claim} is on node {to_node} already\n");
+        return format!("{subject} is on node {to_node} already\n");
     }
 
-    let others: Vec<&str> = status.claims.iter().map(String::as_str).filter(|name| *name != claim).collect();
-    let others = if others.is_empty() { String::new() } else { format!(", together with {}", others.join(", ")) };
-    format!("PVC {claim} moved from {from_node} to {to_node}{others}{}\n", pause_clause(status))
+    let others = names.list(claim.namespace(), status.claims.iter().filter(|name| *name != claim.name()));
+    let others = if others.is_empty() { others } else { format!(", together with {others}") };
+    format!("{subject} moved from {from_node} to {to_node}{others}{}\n", pause_clause(status))
 }
 
 /// The end of a move's message, which says how long its pods were stopped.

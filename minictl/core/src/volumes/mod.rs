@@ -24,6 +24,8 @@ use crate::args::WideFormat;
 use crate::connection::Connection;
 use crate::console::{print, print_json_items, print_stderr, print_warning};
 use crate::error::CliError;
+use crate::projects;
+use crate::view::project_names::ProjectNames;
 use change::{MoveArgs, PromoteArgs};
 use discard::DiscardArgs;
 use engine::EngineContainer;
@@ -36,7 +38,7 @@ use view::volume_data::{self, Layout};
 /// The subcommands of `minictl volume`.
 #[derive(Debug, Subcommand)]
 pub enum VolumeCommand {
-    /// List PVCs with their node, data size, and the age of their standby copy and last backup.
+    /// List PVCs with their node, data size, the age of their standby copy and last backup, and their Compose services.
     #[command(visible_alias = "ls")]
     List(ListArgs),
     /// Move a PVC and its pods to another node, or a whole app with its host paths. The pods stop only for the final sync.
@@ -103,10 +105,11 @@ async fn list(connection: &Connection, options: &ListArgs) -> Result<(), CliErro
         print_warning!("the used bytes are left out: {error}");
         Vec::new()
     });
+    let names = ProjectNames::new(&claims, &projects::list_services(connection, namespace).await);
     if is_json {
-        return print_json_items(list_json::items(&claims, &measured));
+        return print_json_items(list_json::items(&claims, &measured, &names));
     }
 
     let layout = Layout { has_namespaces: options.all_namespaces, is_wide: options.output.is_some() };
-    print(&volume_data::table(&claims, &measured, layout, minipod_clock::now().into()).render(true))
+    print(&volume_data::table(&claims, &measured, &names, layout, minipod_clock::now().into()).render(true))
 }

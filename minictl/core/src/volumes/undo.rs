@@ -17,6 +17,7 @@ use crate::args::duration_or_unlimited;
 use crate::connection::Connection;
 use crate::console::{print_escaped, print_warning};
 use crate::error::CliError;
+use crate::view::project_names::ProjectNames;
 use crate::volumes::operations::{self, TimeLimit};
 use crate::volumes::view::orphans::{deleted_argument, deleted_name, went_together};
 
@@ -78,11 +79,12 @@ pub async fn run(connection: &Connection, options: &UndoArgs) -> Result<(), CliE
         }
     }
 
+    let project_names = ProjectNames::new(&claims, []);
     for undo in start_all(connection, &undone).await? {
         let ended = operations::follow(connection, Kind::VolumeRestore, &undo, limit).await?;
         let Progress { claims, message, .. } = operations::progress(&ended);
         let period = if claims.iter().any(|name| with_host_paths.contains(name.as_str())) { "a day" } else { "a week" };
-        let list = claims.join(", ");
+        let list = project_names.list(&connection.namespace, &claims);
 
         print_escaped(&if claims.iter().all(|name| !restored.contains(name.as_str())) {
             format!("the deleted data of {list} is back: {message}\n")

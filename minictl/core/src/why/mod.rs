@@ -2,6 +2,7 @@
 //! Sidecar (which injects a container into pods) is not ready, where a PersistentVolumeClaim's (PVC's) data is, or
 //! where a request fails. Also covers workloads that *sleep*, that is, pause or scale to zero while idle.
 
+mod apps;
 pub(crate) mod nodes;
 pub(crate) mod placement;
 pub(crate) mod pods;
@@ -43,8 +44,8 @@ const NODES: usize = 20;
 /// The arguments of `minictl why`.
 #[derive(Debug, Args)]
 pub struct WhyArgs {
-    /// Pod name, URL, or KIND/NAME, such as deployment/web, service/web, ingress/web, httproute/web, pvc/data or
-    /// node/a.
+    /// Pod name, URL, or KIND/NAME, such as deployment/web, service/web, ingress/web, httproute/web, pvc/data,
+    /// node/a, or project/shop for a Compose project.
     #[arg(value_name = "OBJECT")]
     pub pod: String,
     /// Output format: wide lists every node; json prints the problems, pod diagnoses and request steps.
@@ -62,7 +63,7 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
         return print_json(&report.json());
     }
 
-    report.log_lines = crate::problems::logs::last_lines(connection, &report.problems).await;
+    report.problem_context = crate::problems::context_of(connection, &report.problems).await;
     print(&report.text())?;
     // The user can read the first part while a slow node delays the second.
     if let Some(pod) = &pod {
@@ -81,6 +82,10 @@ pub async fn report(
     word: &str,
     output: Option<ExplanationFormat>,
 ) -> Result<(WhyReport, Option<Pod>), CliError> {
+    if let Some(namespace) = apps::project_in(connection, word).await {
+        return Ok((apps::project_report(connection, &namespace).await?, None));
+    }
+
     let report = match (targets::pod_name(word), sites::RouteObject::parse(word)) {
         (Ok(name), _) => match connection.client.get::<Pod>(&connection.namespace, name).await {
             Ok(pod) => return Ok((pod_report(connection, &pod, output).await?, Some(pod))),
@@ -220,7 +225,11 @@ async fn object_report(connection: &Connection, object: &Object) -> Result<WhyRe
     } else if kind == Kind::APIService {
         joined(&[view::workload::api_service(object)])
     } else if view::blocked::PARENT_KINDS.contains(&kind) {
-        joined(&view::blocked::deletion(kind, object, waits_for_pods(connection, object).await))
+        let mut lines = view::blocked::deletion(kind, object, waits_for_pods(connection, object).await);
+        if kind == Kind::Namespace && object.meta().deletion_timestamp.is_none() {
+            lines.extend(apps::lines(connection, &object.meta().name).await);
+        }
+        joined(&lines)
     } else {
         joined(&view::other::lines(object, &problems, &crate::events::readable(connection, object).await?))
     };

@@ -29,7 +29,7 @@ pub fn app_view(frame: &PageFrame, view: &AppView) -> String {
     let content = html! {
         div.head id="head" {
             div {
-                h1 { (app.name) " " small { (app.kind) } }
+                h1 { (app.name) " " small { @if view.is_service { "service of project " (app.namespace) } @else { (app.kind) } } }
                 p.census { (state_of(&view.state)) }
             }
             (widgets::command(&format!("minictl describe {target}")))
@@ -108,8 +108,9 @@ fn claims(claims: &[AppClaim]) -> Html {
         div.card {
             ul.items {
                 @for claim in claims.iter().take(MAX_ITEMS) {
+                    @let title = if claim.title.is_empty() { &claim.name } else { &claim.title };
                     li data-key=(claim.name) {
-                        div.title { h3 { (claim.name) } (state_of(&claim.state)) }
+                        div.title { h3 { (truncate_message(title)) } (state_of(&claim.state)) }
                         (widgets::volume_gauge(claim.used_bytes, claim.size_bytes))
                         (facts(&claim.facts))
                     }

@@ -197,6 +197,8 @@ pub(crate) fn volume_gauge(used_bytes: Option<u64>, size_bytes: u64) -> Html {
                 }
                 @if used_bytes.is_some() { (bar(used_bytes, None, size_bytes)) }
             }
+        } @else if let Some(used) = used_bytes {
+            div.gauge { p { span.quiet { "Used" } " " span { strong { (text::memory(used)) } } } }
         }
     }
 }

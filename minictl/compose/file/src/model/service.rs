@@ -23,6 +23,10 @@ pub struct ComposeService {
     pub command: Option<Located<Vec<String>>>,
     /// Same format as `command`.
     pub entrypoint: Option<Located<Vec<String>>>,
+    /// If a part of `command` came from a variable: its text in the file, which has `${NAME}` in place of the value.
+    pub written_command: Option<String>,
+    /// The same for `entrypoint`.
+    pub written_entrypoint: Option<String>,
     /// `environment` merged over `env_file`. A name without a value takes it from the environment, and is omitted if
     /// unset.
     pub environment: BTreeMap<String, Located<String>>,

@@ -14,7 +14,7 @@ use crate::{
         StartStep,
     },
     syntax::words,
-    tree::YamlValue,
+    tree::{YamlNode, YamlValue},
 };
 
 /// `is_active` says whether a service with these profiles is active.
@@ -32,6 +32,8 @@ pub(super) fn read_service(fields: &MapReader, is_active: &dyn Fn(&[String]) -> 
         profiles,
         command: fields.located("command", &command),
         entrypoint: fields.located("entrypoint", &command),
+        written_command: node.get("command").and_then(written_command),
+        written_entrypoint: node.get("entrypoint").and_then(written_command),
         environment: environment::environment(fields, is_active),
         working_dir: fields.text("working_dir"),
         user: fields.text("user"),
@@ -101,6 +103,20 @@ fn command(field: &FieldReader) -> Option<Vec<String>> {
         ));
     }
     Some(split.words)
+}
+
+/// A command before interpolation. `None` if no variable has contributed to it.
+fn written_command(command: &YamlNode) -> Option<String> {
+    let nodes = match &command.value {
+        YamlValue::List(items) => items.as_slice(),
+        _ => std::slice::from_ref(command),
+    };
+
+    let mut words = Vec::new();
+    for node in nodes {
+        words.push(if node.variable.is_some() { node.written.as_deref()? } else { node.text()? }.trim());
+    }
+    nodes.iter().any(|node| node.variable.is_some()).then(|| words.join(" "))
 }
 
 fn arguments(field: &FieldReader) -> Option<Vec<String>> {

@@ -217,7 +217,7 @@ fn fresh_copy(job: &Object) -> Object {
         annotations: old.annotations.clone(),
         ..ObjectMeta::default()
     };
-    meta.annotations.remove(stopped::STOP_ANNOTATION);
+    meta.annotations.remove(minipod_compose::STOP_ANNOTATION);
 
     let mut spec = Job::of(job).spec;
     spec.suspend = Some(false);

@@ -1,6 +1,6 @@
 //! The JSON of `minictl volume list`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_proto::Resource;
 use minipod_proto::annotation_record::RecordError;
@@ -11,12 +11,18 @@ use serde::Serialize;
 
 use crate::view::columns;
 use crate::view::json::non_empty;
+use crate::view::project_names::{DataName, ProjectNames};
 
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Volume<'a> {
     namespace: &'a str,
     name: &'a str,
+    /// The Compose project that has the PVC, and its services that mount the data.
+    project: Option<&'a str>,
+    services: BTreeSet<String>,
+    /// The paths on the node, for a PVC that minipod has created to stand for them.
+    host_paths: Vec<String>,
     node: Option<&'a str>,
     status: String,
     storage_class: Option<&'a str>,
@@ -52,15 +58,24 @@ struct SpareCopy {
     kept_until: Option<Time>,
 }
 
-pub fn items<'a>(claims: &'a [PersistentVolumeClaim], measured: &[Measured]) -> Vec<Volume<'a>> {
+pub fn items<'a>(claims: &'a [PersistentVolumeClaim], measured: &[Measured], names: &ProjectNames) -> Vec<Volume<'a>> {
     let sizes = BTreeMap::from_iter(measured.iter().map(|size| ((size.namespace.as_str(), size.name.as_str()), size)));
-    claims.iter().map(|claim| volume(claim, sizes.get(&(claim.namespace(), claim.name())).copied())).collect()
+
+    let mut volumes = Vec::new();
+    for claim in claims {
+        let size = sizes.get(&(claim.namespace(), claim.name())).copied();
+        volumes.push(volume(claim, size, names.data(claim.namespace(), claim.name())));
+    }
+    volumes
 }
 
-fn volume<'a>(claim: &'a PersistentVolumeClaim, measured: Option<&Measured>) -> Volume<'a> {
+fn volume<'a>(claim: &'a PersistentVolumeClaim, measured: Option<&Measured>, data: DataName) -> Volume<'a> {
     let mut volume = Volume {
         namespace: claim.namespace(),
         name: claim.name(),
+        project: data.app.is_project.then(|| claim.namespace()),
+        host_paths: data.host_paths(),
+        services: data.services,
         node: claim.node(),
         status: columns::claim_status(claim),
         storage_class: non_empty(claim.class()),

@@ -2,6 +2,7 @@
 //! dashboard. An app has *parts*: its data, images and objects. Each has *copies* on other machines, or *gaps*.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use minipod_proto::data_kinds::scope_option;
 use minipod_proto::v1::recovery_copy::Kind as CopyKind;
@@ -9,9 +10,12 @@ use minipod_proto::v1::recovery_gap::Effect;
 use minipod_proto::v1::recovery_part::Kind as PartKind;
 use minipod_proto::v1::{AppRecovery, ObjectMeta, RecoveryCopy, RecoveryGap, RecoveryPart, RecoveryPassword, Time};
 
+use crate::view::project_names::{AppId, ProjectNames};
 use crate::view::table::Table;
 use crate::view::{age, text};
 
+/// The kind of an app that is a Compose project.
+pub(crate) const PROJECT_KIND: &str = "Project";
 /// The maximum number of causes that a summary lists for the same commands.
 const MAX_CAUSES: usize = 5;
 
@@ -56,6 +60,47 @@ impl Recoverable {
     }
 }
 
+/// The answer for several entries of the report together. It displays as `yes, 3h old`, `no` or `unknown`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RecoveryVerdict {
+    /// That of the weakest part. Without an entry it is unknown.
+    pub answer: Recoverable,
+    /// How much recent work a recovery would lose, such as `3h old`. `None` if all copies are up to date.
+    pub age: Option<String>,
+    /// Whether a part lacks the protection that somebody has set up.
+    pub has_unexpected_gap: bool,
+}
+
+impl RecoveryVerdict {
+    /// `now` is the time of the report.
+    pub fn new(entries: &[&AppRecovery], now: Time) -> RecoveryVerdict {
+        let parts = entries.iter().flat_map(|entry| &entry.parts);
+        let oldest_copy = oldest(parts.filter_map(|part| part.copies.first()));
+
+        RecoveryVerdict {
+            answer: entries.iter().copied().map(Recoverable::of).max().unwrap_or(Recoverable::Unknown),
+            age: oldest_copy.filter(|copy| copy.time.is_some()).map(|copy| freshness(copy, now)),
+            has_unexpected_gap: entries.iter().copied().flat_map(gaps).any(|gap| gap.is_unexpected),
+        }
+    }
+}
+
+impl fmt::Display for RecoveryVerdict {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.age {
+            Some(age) if self.answer == Recoverable::Yes => write!(out, "yes, {age}"),
+            _ => out.write_str(self.answer.word()),
+        }
+    }
+}
+
+/// The project or the namespace to which an entry of the report belongs.
+pub(crate) fn app_id(entry: &AppRecovery) -> AppId {
+    let is_project = entry.app.as_ref().is_some_and(|subject| subject.kind == PROJECT_KIND);
+
+    AppId { namespace: namespace(entry).to_owned(), is_project }
+}
+
 pub(crate) fn namespace(app: &AppRecovery) -> &str {
     app.app.as_ref().map_or("", |subject| &subject.namespace)
 }
@@ -68,7 +113,7 @@ pub fn name(app: &AppRecovery) -> String {
 }
 
 /// What is missing for the recovery of an app's parts.
-pub fn gaps(app: &AppRecovery) -> impl Iterator<Item = &RecoveryGap> {
+fn gaps(app: &AppRecovery) -> impl Iterator<Item = &RecoveryGap> {
     app.parts.iter().flat_map(|part| &part.gaps)
 }
 
@@ -122,13 +167,6 @@ fn oldest<'a>(copies: impl Iterator<Item = &'a RecoveryCopy>) -> Option<&'a Reco
     copies.min_by_key(|copy| copy.time.map_or(i64::MAX, |time| time.seconds))
 }
 
-/// How much recent work a recovery would lose, such as `3h old`. Empty if all copies are up to date.
-pub fn oldest_age(app: &AppRecovery, now: Time) -> String {
-    let copy = oldest(app.parts.iter().filter_map(|part| part.copies.first()));
-
-    copy.filter(|copy| copy.time.is_some()).map(|copy| freshness(copy, now)).unwrap_or_default()
-}
-
 /// The last check of the part that has gone longest without one.
 fn oldest_check(app: &AppRecovery, now: Time) -> String {
     let stored = app.parts.iter().filter(|part| part.copies.iter().all(is_verifiable));
@@ -179,10 +217,10 @@ fn freshness(copy: &RecoveryCopy, now: Time) -> String {
     }
 }
 
-/// Such as `claim data, on node a`.
-pub fn part_title(part: &RecoveryPart) -> String {
+/// Such as `PVC data, on node a` or `./photos of service web, on node a`.
+pub fn part_title(part: &RecoveryPart, namespace: &str, names: &ProjectNames) -> String {
     let title = match part.kind() {
-        PartKind::Claim => format!("PVC {}", part.name),
+        PartKind::Claim => names.data(namespace, &part.name).label_with_users(),
         PartKind::HostPath => format!("host path {}", part.name),
         PartKind::Image => format!("image {}", part.name),
         PartKind::Objects => "objects".to_owned(),
@@ -235,7 +273,7 @@ pub fn describe_password(password: &RecoveryPassword, now: Time) -> String {
 }
 
 /// All parts of one app, with their copies.
-pub fn details(app: &AppRecovery, now: Time) -> String {
+pub fn details(app: &AppRecovery, names: &ProjectNames, now: Time) -> String {
     let mut lines = vec![
         format!("App:         {}", name(app)),
         format!("Namespace:   {}", namespace(app)),
@@ -243,7 +281,7 @@ pub fn details(app: &AppRecovery, now: Time) -> String {
     ];
 
     for part in &app.parts {
-        lines.extend([String::new(), part_title(part)]);
+        lines.extend([String::new(), part_title(part, namespace(app), names)]);
         lines.extend(part.copies.iter().map(|copy| format!("  {}", describe_copy(copy, now))));
         if part.copies.is_empty() {
             lines.push(format!("  {}", absence(part)));

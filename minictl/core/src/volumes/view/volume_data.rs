@@ -7,6 +7,7 @@ use minipod_proto::v1::{PersistentVolumeClaim, Pod, Time};
 use minipod_proto::volume_data::{DataRecord, Role, Spare, Standby};
 use minipod_proto::{Resource, claims, templates};
 
+use crate::view::project_names::{DataName, ProjectNames};
 use crate::view::table::Table;
 use crate::view::text::{self, counted};
 use crate::view::{age, columns, placement};
@@ -43,16 +44,27 @@ fn used(measured: &Measured) -> String {
 }
 
 /// The table of `minictl volume list`.
-pub(crate) fn table(all: &[PersistentVolumeClaim], measured: &[Measured], layout: Layout, now: Time) -> Table {
+pub(crate) fn table(
+    all: &[PersistentVolumeClaim],
+    measured: &[Measured],
+    names: &ProjectNames,
+    layout: Layout,
+    now: Time,
+) -> Table {
     let mut titles = Vec::from_iter(layout.has_namespaces.then_some("NAMESPACE"));
     titles.extend(["CLAIM", "NODE", "STATUS", "USED", "SIZE", "STANDBY", "BACKUP"]);
     if layout.is_wide {
         titles.extend(["CLASS", "SPARE COPIES"]);
     }
+    let has_names = names.all_data().any(|data| !data.is_plain());
+    if has_names {
+        titles.extend(["SERVICES", "CONTENT"]);
+    }
 
     let mut table = Table::new(&titles);
     for claim in all {
-        let size = measured.iter().find(|it| it.namespace == claim.namespace() && it.name == claim.name());
+        let data = names.data(claim.namespace(), claim.name());
+        let size = measured.iter().find(|size| size.namespace == claim.namespace() && size.name == claim.name());
         let [capacity, standby, backup, spares] =
             record_cells(claim, now).unwrap_or_else(|_| [UNREADABLE; 4].map(str::to_owned));
 
@@ -62,17 +74,30 @@ pub(crate) fn table(all: &[PersistentVolumeClaim], measured: &[Measured], layout
             claim.node().unwrap_or(NONE).to_owned(),
             columns::claim_status(claim),
             size.map_or_else(|| "<unknown>".to_owned(), used),
-            capacity,
+            if data.holds_data() { capacity } else { NONE.to_owned() },
             standby,
             backup,
         ]);
         if layout.is_wide {
             cells.extend([claim.class().to_owned(), spares]);
         }
+        if has_names {
+            cells.extend(name_cells(&data));
+        }
         table.row(cells);
     }
 
     table
+}
+
+/// The services that mount a PVC's data, and what they know it as.
+fn name_cells(data: &DataName) -> [String; 2] {
+    let services = Vec::from_iter(data.services.iter().map(String::as_str)).join(",");
+
+    [
+        if services.is_empty() { NONE.to_owned() } else { services },
+        if data.is_plain() { "-".to_owned() } else { data.label() },
+    ]
 }
 
 /// The cells that come from a PVC's record: its size, its standby copy, its last backup and its spare copies.
@@ -247,11 +272,13 @@ pub(crate) fn lines(
     state: NodeState,
     now: Time,
 ) -> Vec<String> {
+    let name = DataName::of(claim);
     let location = match (claim.node(), state) {
         (Some(node), NodeState::Deleted) => format!("its data was on node {node}, which is deleted"),
         (Some(node), _) if claim.is_lost() => format!("node {node} no longer has its directory"),
         (Some(node), NodeState::Unreachable) => format!("its data is on node {node}, which does not respond"),
         (Some(node), NodeState::Unwritable) => format!("its data is on node {node}, which cannot write to its disk"),
+        (Some(node), NodeState::Reachable) if !name.holds_data() => format!("it is on node {node}"),
         (Some(node), NodeState::Reachable) => {
             format!("its data is on node {node}, in {}", placement::directory(claim))
         }
@@ -262,7 +289,8 @@ pub(crate) fn lines(
         (None, _) if !claim.volume_name().is_empty() => format!("its data is in the volume {}", claim.volume_name()),
         (None, _) => claim.why_no_directory().unwrap_or_else(|| "it has no volume yet".to_owned()),
     };
-    let mut lines = vec![format!("PVC {}: {location}", claim.name())];
+    let owner = if name.is_plain() { String::new() } else { format!(" of {}", name.app) };
+    let mut lines = vec![format!("{}{owner}: {location}", name.title())];
     let facts = facts(claim, measured, now).into_iter();
     lines.extend(facts.map(|(title, fact)| format!("  {}: {fact}", title.to_ascii_lowercase())));
     // Without the record, the copies are unknown. The facts say so.
@@ -366,7 +394,7 @@ mod tests {
         assert!(text.contains("unreadable record: ") && !text.contains("copy"), "{text}");
 
         let layout = Layout { has_namespaces: false, is_wide: true };
-        let text = table(&[claim], &[], layout, Time::default()).render(false);
+        let text = table(&[claim], &[], &ProjectNames::default(), layout, Time::default()).render(false);
         assert_eq!(text.matches(UNREADABLE).count(), 4, "{text}");
     }
 

@@ -6,7 +6,7 @@ use minipod_proto::v1::{Explanation, ProblemList, ProblemSubject};
 use serde::Serialize;
 
 use super::cron_job::CronJobRuns;
-use crate::problems::view::{LogLines, PrintedProblem, PrintedSubject};
+use crate::problems::view::{PrintedProblem, PrintedSubject, ProblemContext};
 use crate::view::{explanation, text};
 use crate::{gateway, problems};
 
@@ -21,8 +21,8 @@ pub struct WhyReport {
     /// Without credentials, query and fragment.
     pub url: Option<String>,
     pub problems: ProblemList,
-    /// Only the text shows them.
-    pub(crate) log_lines: LogLines,
+    /// Only the text shows it.
+    pub(crate) problem_context: ProblemContext,
     pub pods: Vec<Diagnosis>,
     /// The path of a request.
     pub steps: Vec<Step>,
@@ -96,9 +96,13 @@ impl WhyReport {
     pub fn text(&self) -> String {
         let count = self.problems.problems.len() + self.problems.pending.len();
         let now = self.problems.now.unwrap_or_default();
-        let lasting = self.problems.problems.iter().map(|problem| problems::view::block(problem, &self.log_lines, now));
-        let pending =
-            self.problems.pending.iter().map(|problem| problems::view::pending_block(problem, &self.log_lines, now));
+        let lasting =
+            self.problems.problems.iter().map(|problem| problems::view::block(problem, &self.problem_context, now));
+        let pending = self
+            .problems
+            .pending
+            .iter()
+            .map(|problem| problems::view::pending_block(problem, &self.problem_context, now));
         let mut blocks: Vec<String> = lasting.chain(pending).take(MAX_PROBLEMS).collect();
         if count > MAX_PROBLEMS {
             blocks.push(format!("and {} more; -o json lists all\n", count - MAX_PROBLEMS));

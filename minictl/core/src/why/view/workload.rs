@@ -14,6 +14,7 @@ use minipod_proto::{Kind, Resource, in_place};
 
 use crate::fields;
 use crate::rollouts::view::progress::{self, UpdateProgress};
+use crate::view::project_names::{AppId, is_service};
 use crate::view::{columns, pod_problem};
 
 /// Maximum number of pods whose problem is shown.
@@ -66,6 +67,10 @@ pub fn lines(kind: Kind, object: &Object, pods: &[Pod], diagnoses: &[Diagnosis],
 
 /// The first line of the explanation.
 pub fn headline(kind: Kind, object: &Object, state: &str) -> String {
+    if is_service(object) {
+        return format!("service {} of {}: {state}", object.meta().name, AppId::of(object.meta()));
+    }
+
     format!("{} {}: {state}", kind.name().to_ascii_lowercase(), object.key())
 }
 

@@ -75,7 +75,7 @@ fn filter<'a>(view: &'a ClusterView, terms: &SearchTerms) -> FilteredCluster<'a>
             format!("{} {} {} {}", site.object, site.namespace, site.state.text, site.urls.join(" "))
         }),
         volumes: terms.select(Some(&view.volumes), |volume| {
-            format!("pvc {} {} {} {}", volume.namespace, volume.name, volume.node, volume.state.text)
+            format!("pvc {} {} {} {} {}", volume.namespace, volume.name, volume.title, volume.node, volume.state.text)
         }),
         ports: terms.select(view.ports.shown().map(|list| &list.rows), |port| {
             format!("port {} {} {} {} {} {}", port.port, port.address, port.scope, port.node, port.via, port.owner)

@@ -6,7 +6,7 @@ use maud::{Html, html};
 
 use super::FilteredCluster;
 use crate::VolumeRow;
-use crate::text::natural_order;
+use crate::text::{natural_order, truncate_message};
 use crate::widgets::{more_to_search, section, state_of, volume_gauge};
 
 const MAX_VOLUMES: usize = 12;
@@ -37,13 +37,15 @@ fn used_percent(volume: &VolumeRow) -> Option<u64> {
 }
 
 fn row(volume: &VolumeRow) -> Html {
+    let title = truncate_message(if volume.title.is_empty() { &volume.name } else { &volume.title });
+
     html! {
         li data-key={ (volume.namespace) " " (volume.name) } {
             p.title {
                 strong {
-                    @if let Some(app) = &volume.app { a href=(app.href()) { (volume.name) } } @else { (volume.name) }
+                    @if let Some(app) = &volume.app { a href=(app.href()) { (title) } } @else { (title) }
                 }
-                " " span.quiet { "in " (volume.namespace) } " "
+                " " span.quiet { "in " @if volume.is_of_project { "project " } (volume.namespace) } " "
                 (state_of(&volume.state))
             }
             (volume_gauge(volume.used_bytes, volume.size_bytes))

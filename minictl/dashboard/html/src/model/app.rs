@@ -7,6 +7,8 @@ use super::{AppName, LabeledValue, PodTile, ProblemRow, SiteList, StateText, Vie
 pub struct AppView {
     /// The app.
     pub name: AppName,
+    /// Whether it is a service of a Compose project.
+    pub is_service: bool,
     /// The state in a few words, such as `2 of 3 ready`.
     pub state: StateText,
     /// The persistent failures (as in `minictl problems`) of the app, its pods and its PersistentVolumeClaims (PVCs).
@@ -49,11 +51,13 @@ pub struct AppAddress {
 pub struct AppClaim {
     /// The PVC's name.
     pub name: String,
+    /// What its user knows the data as, such as `volume db`. Empty if that is the PVC's name.
+    pub title: String,
     /// The state and the location, such as `on node-a`.
     pub state: StateText,
     /// The bytes in use, if they are known.
     pub used_bytes: Option<u64>,
-    /// The PVC's size. 0 if it is unknown.
+    /// The PVC's size. 0 if it is unknown, or limits nothing.
     pub size_bytes: u64,
     /// The standby copy (the replica on a second node), the last backup and their problems, in display order.
     pub facts: Vec<LabeledValue>,

@@ -15,6 +15,8 @@ pub struct ClusterView {
     pub pods: ViewPart<Vec<PodTile>>,
     /// All apps.
     pub apps: ViewPart<Vec<AppRow>>,
+    /// The status of each Compose project and namespace. Empty while the workloads or the pods are unknown.
+    pub groups: Vec<AppGroup>,
     /// All Ingresses and routes.
     pub sites: SiteList,
     /// All PersistentVolumeClaims.
@@ -47,7 +49,7 @@ pub struct ProblemRow {
     pub kind: String,
     /// The object's namespace. Empty for a cluster-scoped object.
     pub namespace: String,
-    /// The object, such as `deployment/web`.
+    /// The object, such as `deployment/web`, or `service web` in a Compose project.
     pub object: String,
     /// The view that shows the object, if there is one.
     pub route: Option<PageRoute>,
@@ -116,11 +118,28 @@ pub struct PodTile {
     pub age: String,
 }
 
+/// The line above the workloads of a Compose project, or above the other workloads of a namespace.
+#[derive(Debug, Clone, Default)]
+pub struct AppGroup {
+    /// The namespace, which is also the project's name.
+    pub namespace: String,
+    /// Whether it is a project.
+    pub is_project: bool,
+    /// Whether it serves, such as `degraded (db: stopped)`.
+    pub state: StateText,
+    /// The images that run.
+    pub versions: String,
+    /// Whether it would survive the loss of a machine, such as `yes, 3h old`.
+    pub recoverable: StateText,
+}
+
 /// An app in the list of apps.
 #[derive(Debug, Clone, Default)]
 pub struct AppRow {
     /// The app.
     pub name: AppName,
+    /// Whether it is a service of a Compose project.
+    pub is_service: bool,
     /// The app's health.
     pub health: Health,
     /// The state in a few words, such as `2 of 3 ready`, `asleep for 3h` or `complete`.
@@ -140,6 +159,10 @@ pub struct VolumeRow {
     pub namespace: String,
     /// The PVC's name.
     pub name: String,
+    /// What its user knows the data as, such as `./photos of service web`. Empty if that is the PVC's name.
+    pub title: String,
+    /// Whether a Compose project has it.
+    pub is_of_project: bool,
     /// The node that stores the data. Empty if none does.
     pub node: String,
     /// The app that uses the PVC.
@@ -148,6 +171,6 @@ pub struct VolumeRow {
     pub state: StateText,
     /// The bytes in use, if they are known.
     pub used_bytes: Option<u64>,
-    /// The PVC's size. 0 if it is unknown.
+    /// The PVC's size. 0 if it is unknown, or limits nothing.
     pub size_bytes: u64,
 }

@@ -10,7 +10,7 @@ mod port;
 mod site;
 
 pub use app::{AppAddress, AppClaim, AppView, DeletedPod, RecoveryItem};
-pub use cluster::{AppRow, ClusterView, NodeBox, NodeGauge, PodTile, ProblemReport, ProblemRow, VolumeRow};
+pub use cluster::{AppGroup, AppRow, ClusterView, NodeBox, NodeGauge, PodTile, ProblemReport, ProblemRow, VolumeRow};
 pub use pod::{ContainerCard, LogExcerpt, PodView, StageProgress, StartStage, StartTimeline, UsageSample};
 pub use port::{PortList, PortRow};
 pub use site::{SiteList, SiteMinute, SiteRow};

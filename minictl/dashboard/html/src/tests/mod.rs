@@ -114,6 +114,18 @@ fn the_links_and_the_command_of_a_deleted_pod_have_its_uid() {
 }
 
 #[test]
+fn a_project_has_one_line_above_its_services() {
+    let html = overview(&PLAIN.healthy());
+    let groups = Vec::from_iter(html.split("<tbody data-key=").skip(1).map(words));
+    let group = |title: &str| groups.iter().find(|group| group.contains(title)).expect(title);
+
+    let project = group("home project serving runs photos:1.4@52fd8e03b6c1 recoverable: yes, 3h old");
+    assert!(project.contains("photos service") && !project.contains("git"), "{project}");
+    assert!(group("home namespace").contains("git statefulset"));
+    assert!(words(&html).contains("./photos of service photos in project home"));
+}
+
+#[test]
 fn a_copied_command_is_one_line() {
     let problem = ProblemRow { command: "minictl why a\nreboot\r".to_owned(), ..ProblemRow::default() };
     let html = app_view(&PLAIN.frame(), &AppView { problems: vec![problem], ..PLAIN.app() });

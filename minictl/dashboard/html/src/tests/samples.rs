@@ -103,10 +103,13 @@ impl Samples {
     }
 
     fn volume(&self, app: &str, name: &str, used_gib: u64, size_gib: u64) -> VolumeRow {
+        let is_of_project = app.starts_with("home/");
         let app = self.app_name(app);
         VolumeRow {
             namespace: app.namespace.clone(),
             name: self.text(name),
+            title: if is_of_project { self.text(&format!("./{name} of service {name}")) } else { String::new() },
+            is_of_project,
             node: self.text("node-b"),
             app: Some(app),
             state: StateText::default(),
@@ -137,6 +140,16 @@ impl Samples {
         let lasting = self.problem("BackupOverdue", "shop/statefulset/db", "The last backup is 2d old.");
         view.problems = Shown(ProblemReport { rows: vec![silenced, pending, lasting], ..ProblemReport::default() });
         view
+    }
+
+    fn group(&self, namespace: &str, is_project: bool, versions: &str) -> AppGroup {
+        AppGroup {
+            namespace: self.text(namespace),
+            is_project,
+            state: self.state(Good, "serving"),
+            versions: self.text(versions),
+            recoverable: self.state(Good, "yes, 3h old"),
+        }
     }
 
     fn ports(&self) -> PortList {
@@ -190,6 +203,7 @@ impl Samples {
             let ready = format!("{0} of {0} ready", nodes.len());
             apps.push(AppRow {
                 name: self.app_name(app),
+                is_service: app.starts_with("home/deployment/"),
                 health: state.0,
                 state: self.text(if state == running { &ready } else { state.1 }),
                 urls: Vec::from_iter((!url.is_empty()).then(|| self.text(url))),
@@ -214,6 +228,10 @@ impl Samples {
             nodes: Shown(nodes),
             pods: Shown(pods),
             apps: Shown(apps),
+            groups: vec![
+                self.group("shop", false, "postgres:16@7c0e5a91d2b4, shop:3@e41b09c7aa35"),
+                self.group("home", true, "photos:1.4@52fd8e03b6c1"),
+            ],
             sites,
             volumes,
             ports: Shown(self.ports()),
@@ -282,7 +300,17 @@ impl Samples {
         let pods = Shown(tiles.collect());
         let ports = Shown(self.ports());
         let nodes = Shown(boxes);
-        ClusterView { problems, nodes, pods, apps: Shown(apps), sites, volumes, ports, only_namespaces: vec![] }
+        ClusterView {
+            problems,
+            nodes,
+            pods,
+            apps: Shown(apps),
+            groups: vec![],
+            sites,
+            volumes,
+            ports,
+            only_namespaces: vec![],
+        }
     }
 
     pub fn app(&self) -> AppView {
@@ -291,6 +319,7 @@ impl Samples {
             |url, source, certificate| AppAddress { url: self.text(url), source: self.text(source), certificate };
         let claim = AppClaim {
             name: self.text("uploads"),
+            title: self.text("volume uploads"),
             state: self.state(Good, "on node-a"),
             used_bytes: Some(3_300 * MIB),
             size_bytes: 10_240 * MIB,
@@ -310,6 +339,7 @@ impl Samples {
                    app: was killed for memory, and starts again in 40s\nmore: minictl why web-7d9c5b6f4-b7t4z";
         AppView {
             name: self.app_name(app),
+            is_service: true,
             state: self.state(Warning, "2 of 3 ready"),
             problems: vec![self.problem("OutOfMemory", app, "The container app needs more than its 256Mi.")],
             sites: site_list(vec![self.site(app, "shop", 900)]),
