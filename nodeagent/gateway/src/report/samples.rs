@@ -9,7 +9,7 @@ use std::{
     ops::RangeInclusive,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicU32, AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -17,7 +17,7 @@ use std::{
 use minipod_component_base::lock;
 use minipod_routing::samples::{EndpointSamples, RequestSample, SampleResult};
 
-/// The time from one sample of an endpoint to the next. It is random, so that samples do not follow a pattern of the
+/// The length of an interval, from whose requests one is sampled. It is random, so that samples do not follow a pattern of the
 /// requests, such as every other one failing.
 const SPACING_MS: RangeInclusive<u64> = 1..=250;
 /// The samples of one endpoint: up to 16 KiB. They cover at least the minute that a rollout may compare.
@@ -35,8 +35,18 @@ struct Series {
     /// The oldest first. No two began at the same time.
     samples: Mutex<VecDeque<Sample>>,
     created: Instant,
-    /// When the next sample is due, counted from `created`. The requests before that take no lock.
+    /// When the next interval may begin, counted from `created`.
     next_at_ms: AtomicU64,
+    /// The number of requests in the present interval. Only the sampled ones take the lock.
+    requests: AtomicU32,
+}
+
+/// Why a request is sampled.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Turn {
+    BeginsInterval,
+    /// It takes the place of its interval's sample.
+    Replaces,
 }
 
 struct Sample {
@@ -71,15 +81,13 @@ impl BackendSamples {
         BackendSamples { endpoints }
     }
 
-    /// Samples a request, unless the endpoint's previous sample is too recent.
+    /// Samples a request, if it is chosen among those of its interval.
     pub fn begin(&self, endpoint: IpAddr, client: IpAddr, now: Instant) -> Option<Box<OpenSample>> {
         let series = self.endpoints.get(&endpoint)?;
-        if !series.take_turn(now) {
-            return None;
-        }
+        let turn = series.take_turn(now)?;
 
         let client = BuildHasherDefault::<DefaultHasher>::default().hash_one(client) as u32;
-        series.insert(Sample { began: now, latency_ms: 0, client, result: SampleResult::Pending });
+        series.insert(Sample { began: now, latency_ms: 0, client, result: SampleResult::Pending }, turn);
         Some(Box::new(OpenSample { series: Arc::clone(series), began: now }))
     }
 
@@ -105,24 +113,36 @@ impl BackendSamples {
 
 impl Series {
     fn new() -> Arc<Series> {
-        Arc::new(Series { samples: Mutex::default(), created: Instant::now(), next_at_ms: AtomicU64::new(0) })
+        Arc::new(Series {
+            samples: Mutex::default(),
+            created: Instant::now(),
+            next_at_ms: AtomicU64::new(0),
+            requests: AtomicU32::new(0),
+        })
     }
 
-    /// Whether a sample is due. Only one of several threads gets it.
-    fn take_turn(&self, now: Instant) -> bool {
+    /// Gives each request of an interval the same chance (reservoir sampling). Its first one would be no fair choice:
+    /// clients that a planned gap has released together go on sending in bursts, always in the same order.
+    fn take_turn(&self, now: Instant) -> Option<Turn> {
         let now_ms = u64::try_from(now.duration_since(self.created).as_millis()).unwrap_or(u64::MAX);
         let due_ms = self.next_at_ms.load(Ordering::Relaxed);
-        if now_ms < due_ms {
-            return false;
+        if now_ms >= due_ms {
+            let next_ms = now_ms.saturating_add(fastrand::u64(SPACING_MS));
+            if self.next_at_ms.compare_exchange(due_ms, next_ms, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
+                self.requests.store(1, Ordering::Relaxed);
+                return Some(Turn::BeginsInterval);
+            }
         }
 
-        let next_ms = now_ms.saturating_add(fastrand::u64(SPACING_MS));
-        self.next_at_ms.compare_exchange(due_ms, next_ms, Ordering::Relaxed, Ordering::Relaxed).is_ok()
+        let earlier = self.requests.fetch_add(1, Ordering::Relaxed);
+        (fastrand::u32(..=earlier) == 0).then_some(Turn::Replaces)
     }
 
-    fn insert(&self, sample: Sample) {
+    fn insert(&self, sample: Sample, turn: Turn) {
         let mut samples = lock(&self.samples);
-        if samples.len() == MAX_SAMPLES {
+        if turn == Turn::Replaces {
+            samples.pop_back();
+        } else if samples.len() == MAX_SAMPLES {
             samples.pop_front();
         }
 
@@ -202,6 +222,26 @@ mod tests {
         let thinned = backend.report(Duration::MAX, 16, now).remove(0).samples;
         assert_eq!((thinned.len(), thinned.last()), (16, all.last()));
         assert!(backend.report(Duration::from_secs(1), 16, now + Duration::from_secs(2)).is_empty());
+    }
+
+    #[test]
+    fn each_request_of_a_burst_has_the_same_chance() {
+        fastrand::seed(1);
+        for (burst, pause_ms) in [(2, 100), (4, 50), (4, 1_000), (16, 300)] {
+            let backend = BackendSamples::new(&[(address(1), 80).into()], None);
+            let mut now = Instant::now();
+            for number in 0..2_000 * burst {
+                now += if number % burst == 0 { Duration::from_millis(pause_ms) } else { Duration::from_micros(50) };
+                if let Some(sample) = backend.begin(address(1), address(9), now) {
+                    sample.finish(if number % 2 == 0 { SampleResult::Served } else { SampleResult::Failed });
+                }
+            }
+
+            let all = backend.report(Duration::MAX, usize::MAX, now).remove(0).samples;
+            let failures = all.iter().filter(|sample| sample.result == SampleResult::Failed).count();
+            assert_eq!(all.len(), MAX_SAMPLES);
+            assert!((200..312).contains(&failures), "{burst} every {pause_ms} ms: {failures}");
+        }
     }
 
     #[test]
