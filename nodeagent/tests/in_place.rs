@@ -10,7 +10,7 @@ use minipod_proto::v1::{
 use nix::sys::signal::Signal;
 
 use crate::crash::agent_with_failpoints;
-use crate::injected_sidecars::survive_until;
+use crate::injected_sidecars::{restart_after_failpoint, survive_until};
 use crate::support::*;
 
 const UID: &str = "uid-in-place";
@@ -96,11 +96,11 @@ fn an_agent_that_dies_in_an_update_replaces_the_changed_container_once() {
             set_version(&mut pod, version);
             node.api.put(pod.clone()).await;
 
-            let mut has_died = survive_until(&mut node, |node| progress(node, &pod).as_deref() == Some("done")).await;
+            restart_after_failpoint(&mut node).await;
+            survive_until(&mut node, |node| progress(node, &pod).as_deref() == Some("done")).await;
             wanted_runs += &format!("{} {version} ", version - 1);
-            has_died |= survive_until(&mut node, |_| runs().len() >= wanted_runs.len()).await;
+            survive_until(&mut node, |_| runs().len() >= wanted_runs.len()).await;
 
-            assert!(has_died, "{failpoint} was never reached");
             assert_eq!((runs(), node.pid(UID, "proxy")), (wanted_runs.clone(), proxy), "{failpoint}");
             let status = node.api.status(UID).expect("a status");
             assert!(has_settled_all_exits(&status), "{failpoint}: {status:?}");

@@ -36,6 +36,13 @@ fn version(pod: &Pod, revision: i32, overlaps: bool) -> PodSidecar {
     }
 }
 
+/// Waits until the agent has reached its failpoint, and starts one without it. The agent may report a step's effect
+/// before the step returns, so no state of the pod shows that the failpoint is past.
+pub async fn restart_after_failpoint(node: &mut Node) {
+    wait_until_it_dies_or(node, |_| false).await;
+    node.start(&[]);
+}
+
 /// Waits for a state, restarting the agent if it dies. Returns whether it died.
 pub async fn survive_until(node: &mut Node, is_done: impl Fn(&Node) -> bool) -> bool {
     let has_died = wait_until_it_dies_or(node, &is_done).await;
@@ -90,7 +97,10 @@ fn an_agent_that_dies_in_a_hand_over_starts_each_version_once() {
             node.api.put(pod.clone()).await;
             let has_two = |_: &Node| minipod_nodeagent::pod::record::Record::load(&run_dir).containers.len() == 2;
             has_died |= survive_until(&mut node, has_two).await;
-            assert!(has_died, "{failpoint} was never reached");
+            if !has_died {
+                restart_after_failpoint(&mut node).await;
+            }
+
             wanted_starts += &format!("{revision} ");
             survive_until(&mut node, |_| starts().len() >= wanted_starts.len()).await;
             assert_eq!((starts(), node.pid(UID, "app")), (wanted_starts.clone(), app), "{failpoint}");

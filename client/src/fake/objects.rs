@@ -254,9 +254,15 @@ impl Shared {
 
     async fn update(&self, request: Request<UpdateRequest>) -> RpcResult<Object> {
         let request = request.into_inner();
-        let state = self.call("update")?;
+        let mut state = self.call("update")?;
         let (mut object, kind, key) = prepare_write(request.object)?;
-        let old = find(&state, kind, &key)?;
+        let mut old = find(&state, kind, &key)?;
+        if std::mem::take(&mut state.loses_next_update)
+            && let Some(meta) = old.meta_mut()
+        {
+            meta.resource_version = (state.revision + 1).to_string();
+        }
+
         compare_revision(&object.meta().resource_version, &old)?;
         copy_status(&mut object, &old);
         if let Some(meta) = object.meta_mut() {
