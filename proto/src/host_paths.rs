@@ -13,6 +13,8 @@ pub const ANNOTATION: &str = "minipod.dev/host-paths";
 /// PVC annotation: the node to which a new directory-backed PVC is bound at once. It has no effect after the creation,
 /// and only states a preference if the PVC awaits a restore.
 pub const INITIAL_NODE: &str = "minipod.dev/initial-node";
+/// The PVC that stands for the mounted paths below a Compose project's directory on its home node.
+pub const PROJECT_PATHS_CLAIM: &str = "project-paths";
 /// The entry for the whole root.
 pub const WHOLE_ROOT: &str = ".";
 /// The directory in which a restore stages new content, and keeps what it has replaced. Backups leave it out.

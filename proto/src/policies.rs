@@ -13,6 +13,12 @@ use crate::{
     v1::{PodSpec, PolicyChanges, SelectingPolicy, policy_changes::Group, selecting_policy::Port},
 };
 
+/// The name of the NetworkPolicy that closes an app during the trial of an automatic update. Unlike all others, it
+/// allows nothing: its pods accept a connection only from its peers, and only if they would without this policy.
+pub const TRIAL_POLICY: &str = "minipod.update-trial";
+/// The label of that policy and of the pods that start during the trial. Its value identifies the update.
+pub const TRIAL_LABEL: &str = "minipod.dev/update-trial";
+
 /// The packed [`Member`]s of a group, sorted by address.
 pub type Members = Arc<BTreeSet<u64>>;
 
@@ -89,6 +95,14 @@ pub const PROTOCOLS: [(&str, u8); 3] = [("TCP", 6), ("UDP", 17), ("SCTP", 132)];
 pub fn protocol_number(name: &str) -> Option<u8> {
     let name = if name.is_empty() { "TCP" } else { name };
     PROTOCOLS.iter().find(|(known, _)| *known == name).map(|(_, number)| *number)
+}
+
+impl SelectingPolicy {
+    /// Whether this is a [`TRIAL_POLICY`].
+    #[must_use]
+    pub fn is_for_trial(&self) -> bool {
+        self.key.split_once('/').is_some_and(|(_, name)| name == TRIAL_POLICY)
+    }
 }
 
 /// A policy, with its selector ready for use.

@@ -87,6 +87,7 @@ use workload::ReconciledObject;
 #[must_use]
 pub fn plan(task: &ControllerTask, context: &PlanContext) -> ControllerPlan {
     let mut plan = next_step(task, context);
+    image_updates::gate_new_pods(&mut plan, context);
 
     // The workloads in a terminating namespace outlive their pods, and must not replace them.
     if creates_in_terminating_namespace(&plan, context.view) {

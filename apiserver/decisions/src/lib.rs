@@ -13,6 +13,7 @@
 //! | [`sidecar`] | the injected sidecars of a pod |
 //! | [`in_place`] | which containers of a pod a new revision replaces |
 //! | [`rollout_analysis`] | whether a new version works, and how many pods may get it at a time |
+//! | [`closed_apps`] | which pods admit no client, because an automatic update is on trial |
 //! | [`target_ports`] | at which port a Service reaches the pods of an earlier revision |
 //! | [`route_fault`] | why requests to a route or a Service fail |
 //! | [`sleep`] | the effects of a workload's sleep (pause or scale to zero), and which connection wakes it |
@@ -29,6 +30,7 @@
 #![forbid(unsafe_code)]
 
 pub mod autoscaler;
+pub mod closed_apps;
 pub mod cluster_images;
 mod conditions;
 pub mod consumers;

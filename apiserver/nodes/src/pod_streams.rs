@@ -15,6 +15,7 @@ use minipod_apiserver_write::{
     chain::WriteChain,
     request::{Operation, WriteRequest},
 };
+use minipod_decisions::closed_apps;
 use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
@@ -203,6 +204,9 @@ impl PodStreams {
             return Err(ApiError::Precondition(format!("pod {} has ended: {phase}", pod.key())));
         }
 
+        if let Some(refusal) = closed_apps::entry_refusal(pod, &*self.chain.registry.cache) {
+            return Err(ApiError::Precondition(refusal));
+        }
         if matches!(request, RequestKind::Exec(_) | RequestKind::Attach(_) | RequestKind::Copy(_)) {
             self.chain.check_entry(user, pod)?;
         }

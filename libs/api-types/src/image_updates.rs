@@ -15,7 +15,10 @@ use minipod_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::image_pins::{ImagePin, ImagePins};
+use crate::{
+    image_pins::{ImagePin, ImagePins},
+    update_trial::{Trial, TrialPhase},
+};
 
 /// The kinds that support automatic updates.
 pub const KINDS: [Kind; 3] = [Kind::Deployment, Kind::Sidecar, Kind::ClusterSidecar];
@@ -167,6 +170,13 @@ impl UpdateRecord {
         rolling_out.chain(failed).find(|update| update.is_in(pins))
     }
 
+    /// The trial that keeps the app closed, with its update.
+    #[must_use]
+    pub fn closed_trial(&self) -> Option<(&ImageUpdate, &Trial)> {
+        let update = self.pending.as_ref()?;
+        Some((update, update.trial.as_ref().filter(|trial| trial.phase != TrialPhase::Open)?))
+    }
+
     /// Why updates do not happen, if the user has to act.
     #[must_use]
     pub fn blocker(&self) -> Option<&TimedMessage> {
@@ -212,9 +222,21 @@ pub struct ImageUpdate {
     /// One backup for each namespace with writable volumes, once all are complete.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backups: Vec<UpdateBackup>,
+    /// Set once the app is closed for the update.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trial: Option<Trial>,
+    /// Why the data cannot return by itself after a failure.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub no_return: String,
 }
 
 impl ImageUpdate {
+    /// Whether it has failed in its trial, and the data is as it was before.
+    #[must_use]
+    pub fn has_returned(&self) -> bool {
+        self.trial.as_ref().is_some_and(|trial| trial.has_returned)
+    }
+
     /// Whether these pins have all of its new images.
     #[must_use]
     pub fn is_in(&self, pins: &ImagePins) -> bool {
@@ -263,10 +285,21 @@ pub struct UpdateBackup {
     pub destination: String,
     /// The backup's name.
     pub name: String,
+    /// When it was taken. A restore loses the later writes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time: Option<Time>,
 }
 
 impl UpdateBackup {
-    /// The command that puts the data back. All parts are DNS names, which need no quotes.
+    /// What [`Self::restore_command`] would lose.
+    #[must_use]
+    pub fn loss(&self) -> String {
+        let since = self.time.map_or_else(|| "the backup".to_owned(), |time| time.to_string());
+        format!("all writes to the volumes of namespace {} since {since}", self.namespace)
+    }
+
+    /// The command that puts the data back, and the old version of a held rollout. All parts are DNS names, which need
+    /// no quotes.
     #[must_use]
     pub fn restore_command(&self) -> String {
         format!("minictl backup restore {} --from {} --overwrite -n {}", self.name, self.destination, self.namespace)
@@ -304,6 +337,11 @@ impl UpdateResult {
 
         match self.outcome {
             UpdateOutcome::Succeeded => format!("updated {changes}{backups}"),
+            UpdateOutcome::Failed if self.update.has_returned() => format!(
+                "the update of {changes} has failed, and the app is back on its old version and data, with no write \
+                 lost: {}",
+                self.cause
+            ),
             UpdateOutcome::Failed => format!("the update of {changes}{backups} has failed: {}", self.cause),
             UpdateOutcome::Cancelled => format!("the update of {changes}{backups} was undone or replaced"),
         }

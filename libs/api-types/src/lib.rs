@@ -35,6 +35,7 @@
 //! | `revision_record` | the revisions of a guarded Deployment, and requests for one |
 //! | `rollout_sources` | per-revision copies of a Deployment's ConfigMaps and Secrets |
 //! | `image_updates` | the settings and the state of automatic image updates |
+//! | `update_trial` | the state of an update that keeps its app closed until the new version is healthy |
 #![forbid(unsafe_code)]
 
 mod certificate_request;
@@ -57,6 +58,7 @@ mod storage;
 pub mod template;
 #[cfg(test)]
 mod tests;
+pub mod update_trial;
 mod value;
 mod view;
 mod workload;

@@ -20,6 +20,8 @@ use crate::{
 
 /// ReplicaSet annotation: the revision's number.
 pub const NUMBER: &str = "deployment.kubernetes.io/revision";
+/// ReplicaSet annotation: the former numbers of a revision that was rolled out more than once.
+pub const HISTORY: &str = "deployment.kubernetes.io/revision-history";
 /// ReplicaSet annotation: its [`RevisionPins`].
 pub const PINS: &str = "minipod.dev/revision-pins";
 /// ReplicaSet annotation: whether the revision has ever passed its observation period, as `true` or `false`.

@@ -9,15 +9,17 @@ use super::output_of;
 
 const APP: &str = "deployment/notes";
 const READ_DATA: [&str; 5] = ["exec", APP, "--", "cat", "/data/versions"];
+const BUDGET: &str = "{apiVersion: policy/v1, kind: PodDisruptionBudget, metadata: {name: notes}, \
+    spec: {minAvailable: 1, selector: {}}}";
 
-/// The example with short times. Each start appends its version to a file, and the version `bad` then exits.
+/// The example with short times. Each start appends its version to a file, and a bad one then exits.
 fn manifest(registry: &Registry) -> String {
     let mut manifest = example("image-updates.yaml");
     for (original, replacement) in [
         ("docker.io/library/busybox", format!("{}/app", registry.host).as_str()),
         ("0 4 * * 0", "* * * * *"),
         ("min-age: 3d", "min-age: 0s"),
-        ("trap exit", "echo $VERSION >>/data/versions; test $VERSION != bad || exit 1; trap exit"),
+        ("trap exit", "echo $VERSION >>/data/versions; case $VERSION in bad*) exit 1;; esac; trap exit"),
     ] {
         assert!(manifest.contains(original), "the example lacks {original}");
         manifest = manifest.replace(original, replacement);
@@ -26,7 +28,7 @@ fn manifest(registry: &Registry) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_update_waits_for_its_backup_reports_its_result_and_can_be_restored() {
+async fn an_update_waits_for_its_backup_reports_its_result_and_undoes_its_failure() {
     let (cluster, registry) = start_with_registry(Registry::at).await;
     let receiver = AlertReceiver::start().await;
     let url = receiver.url();
@@ -54,17 +56,23 @@ async fn an_update_waits_for_its_backup_reports_its_result_and_can_be_restored()
     std::fs::remove_file(archive).expect("removed");
 
     push_version(&registry, "app:stable", "bad");
-    cluster.until_output_has(&["why", APP], "to restore the earlier data").await;
     let alerts = receiver.until_transition("ImageUpdateFailed", false).await;
+    assert!(alerts.iter().any(|alert| alert.cause.contains("back on its old version and data")), "{alerts:?}");
+    assert_eq!(output_of(&cluster, &READ_DATA), "one\ntwo\ntwo\n");
+
+    // The budget keeps the app open, so the next failure is held.
+    cluster.create_all(BUDGET).await;
+    push_version(&registry, "app:stable", "bad-again");
+    cluster.until_output_has(&["why", APP], "to restore the earlier data").await;
     let why = output_of(&cluster, &["why", APP]);
     let advice = why.lines().find_map(|line| line.trim().strip_prefix("to restore the earlier data: minictl "));
     let restore: Vec<&str> = advice.expect(&why).split(' ').collect();
-    assert!(alerts.iter().any(|alert| alert.cause.contains(restore[2])), "{alerts:?}");
+    assert!(why.contains("poddisruptionbudget/notes"), "{why}");
+    cluster.until_output_has(&["problems"], restore[2]).await;
 
-    output_of(&cluster, &["rollout", "undo", APP]);
-    cluster.until_output_has(&READ_DATA, "bad\ntwo\n").await;
+    output_of(&cluster, &["delete", "pdb", "notes"]);
     output_of(&cluster, &restore);
-    cluster.until_output_has(&READ_DATA, "one\ntwo\ntwo\n").await;
+    cluster.until_output_has(&READ_DATA, "one\ntwo\ntwo\ntwo\n").await;
     cluster.until_output_has(&["describe", APP], "which was tried or skipped before").await;
     cluster.local.stop().expect("taken down");
 }

@@ -73,7 +73,7 @@ type StoredDeployment = ReconciledObject<Deployment>;
 /// The prefix of the annotations that this controller writes.
 const ANNOTATION_PREFIX: &str = "deployment.kubernetes.io/";
 const REVISION: &str = revision_record::NUMBER;
-const HISTORY: &str = "deployment.kubernetes.io/revision-history";
+const HISTORY: &str = revision_record::HISTORY;
 /// The annotation with the Deployment's replicas at the time when the ReplicaSet was last scaled.
 const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
 /// The annotation with the value of `DESIRED` plus the allowed surge.
@@ -292,7 +292,7 @@ fn next_step<'a>(
 
     let mut sizes: Vec<Size> = (0..sets.len()).map(|index| size(&sets[index], rollout.counts(sets, index))).collect();
     let recreates = spec.strategy.r#type == DeploymentStrategyType::Recreate && !rollout.method.is_in_place();
-    let stops_first = recreates || rollout.handover.stops_first;
+    let stops_first = recreates || rollout.handover.stops_first || release.is_some_and(|release| release.stops_first);
     let rollback_target = release.and_then(|release| release.rollback_target(sets, spec.paused));
     let awaits_images =
         rollback_target.is_none() && release.is_some_and(|release| release.awaits_images || new.is_none());

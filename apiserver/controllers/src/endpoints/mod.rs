@@ -97,7 +97,10 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
             // Connections to a workload that scales to zero wait in any case.
             let is_served = groups.values().flat_map(|group| &group.endpoints).any(Endpoint::is_ready);
             let may_have_gap = !is_served && wake_timeout_s.is_none();
-            let gap = if may_have_gap { gaps::next(&service, &selected, context, &mut plan) } else { None };
+            let mut gap = gaps::of_trial(&service, &selected, context, &mut plan);
+            if gap.is_none() && may_have_gap {
+                gap = gaps::next(&service, &selected, context, &mut plan);
+            }
 
             let annotations = SliceAnnotations { wake_timeout_s, ignored, gap };
             slices::write(&service, &service, groups, &annotations, context, &mut plan);

@@ -22,7 +22,8 @@ const POLL_INTERVAL_S: i64 = 2;
 /// This leaves room for the time in the names of the plan's backups.
 const MAX_NAME_CHARS: usize = 47;
 
-/// The plans that an update needs now. Fails if a volume cannot be backed up.
+/// The plans that an update needs now. In a trial, that is one for the stopped app's data. Fails if a volume cannot be
+/// backed up.
 pub(super) fn wanted_plans(
     subject: &UpdateSubject,
     destination: &str,
@@ -30,15 +31,19 @@ pub(super) fn wanted_plans(
     view: &dyn ClusterView,
 ) -> Result<Vec<BackupPlan>, UpdateError> {
     let meta = subject.meta();
+    let trial = record.closed_trial().map(|(_, trial)| trial);
+
     // Retention goes by the plan's name, so it must not cover the backups of a former object with this name.
-    let name = name_with_suffix(
-        &format!("update-{}", meta.name.replace('.', "-")),
-        &hash_for_name(&meta.uid, 6),
-        MAX_NAME_CHARS,
-    );
+    let suffix = hash_for_name(&meta.uid, 6) + if trial.is_some() { "-stopped" } else { "" };
+    let name = name_with_suffix(&format!("update-{}", meta.name.replace('.', "-")), &suffix, MAX_NAME_CHARS);
+
+    let claims = match trial {
+        Some(trial) => volumes::claims_of_trial(&meta.namespace, trial, view),
+        None => volumes::claims_of_app(subject, view)?,
+    };
 
     let mut plans = Vec::new();
-    for (namespace, claims) in volumes::claims_of_app(subject, view)? {
+    for (namespace, claims) in claims {
         let protected = record.protected_backups.iter().flatten().filter(|backup| backup.namespace == namespace);
         let purpose = BackupPurpose {
             update: record.pending.as_ref().map(|update| update.id.clone()).unwrap_or_default(),
@@ -116,7 +121,8 @@ pub(super) fn make(
             }
 
             let namespace = wanted.metadata.namespace.clone();
-            complete.push(UpdateBackup { namespace, destination: spec.destination, name: status.last_backup });
+            let time = status.last_backup_at;
+            complete.push(UpdateBackup { namespace, destination: spec.destination, name: status.last_backup, time });
         }
     }
 

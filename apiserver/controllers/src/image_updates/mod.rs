@@ -1,7 +1,7 @@
 //! Automatic image updates for guarded Deployments and Sidecars. Each scheduled *run* takes these steps:
 //!
 //! ```text
-//!  resolve the tags ─▶ check the age ─▶ pull ─▶ back up ─▶ request the rollout ─▶ record its result
+//!  resolve the tags ─▶ check the age ─▶ pull ─▶ back up ─▶ close the app ─▶ request the rollout ─▶ record its result
 //! ```
 //!
 //! All state is in the object's [`UpdateRecord`]. The request for the rollout is in the same write as the record, and
@@ -15,10 +15,14 @@
 //! | `queries.rs` | resolves and pulls images through nodes |
 //! | `candidates.rs` | which digests qualify |
 //! | `volumes.rs`, `backups.rs` | what needs a backup, and the BackupPlans for it |
+//! | `trial/` | keeps the app closed until its new version is healthy, and returns the data after a failure |
+//! | `dependencies.rs`, `dependents.rs` | which workloads need each other, and which restart after an update |
 //! | `outcome.rs` | the result of the rollout |
 
 mod backups;
 mod candidates;
+mod dependencies;
+mod dependents;
 mod outcome;
 mod queries;
 mod run;
@@ -26,15 +30,17 @@ mod schedule;
 mod subject;
 #[cfg(test)]
 mod tests;
+mod trial;
 mod volumes;
 
-use minipod_api_types::image_updates::{AUTHOR, KINDS, RECORD, UpdateRecord, UpdateSettings, UpdateStep};
+use minipod_api_types::image_updates::{AUTHOR, KINDS, RECORD, TimedMessage, UpdateRecord, UpdateSettings, UpdateStep};
 use minipod_proto::{
     Kind,
     annotation_record::{AnnotationRecord, RecordError},
     v1::{Object, ObjectMeta},
 };
 
+pub(crate) use self::trial::{TrialEffect, gate_new_pods};
 use self::{run::RunPlanner, subject::UpdateSubject};
 use crate::{ControllerPlan, ControllerTask, PlanContext, PlannedWrite, owner::StoredDocument};
 
@@ -61,6 +67,23 @@ pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPl
 
     let Some(stored) = plan.require(stored_record(subject.meta())) else { return plan };
     let mut record = stored.clone();
+    trial::remove_unused_policy(&subject, &stored, context, &mut plan);
+    if stored.closed_trial().is_some() {
+        advance_trial(&subject, &mut record, context, &mut plan);
+        if record != stored {
+            plan.writes.push(PlannedWrite::Status(with_record(&subject, &record)));
+        }
+        if record != stored || is_rolling_out(&record) {
+            return plan;
+        }
+    }
+
+    let rolling_out = stored.pending.as_ref().filter(|_| is_rolling_out(&stored));
+    if rolling_out.is_some_and(|update| dependents::restart(&subject, update, context, &mut plan)) {
+        plan.wake_at(context.now.plus_seconds(1));
+        return plan;
+    }
+
     if let Some(message) = outcome::withdraw(&subject, &mut record, context) {
         plan.events.push(("ImageUpdateCancelled", message));
         plan.writes.push(subject.request_serving_images(with_record(&subject, &record), context.now));
@@ -93,6 +116,19 @@ pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPl
     }
 
     plan
+}
+
+/// Ends the run if its trial is given up before the rollout. The app then starts again as it was.
+fn advance_trial(subject: &UpdateSubject, record: &mut UpdateRecord, context: &PlanContext, plan: &mut ControllerPlan) {
+    let Some(update) = &mut record.pending else { return };
+    let Err(reason) = trial::advance(subject, update, context, plan) else { return };
+
+    let message = format!("gave up the update of {}: {reason}", update.summary());
+    plan.warning = Some((run::BLOCKED, message.clone()));
+    record.pending = None;
+    record.due_at = None;
+    record.last_run = Some(TimedMessage { time: context.now, message });
+    record.last_run_failed = true;
 }
 
 fn with_record(subject: &UpdateSubject, record: &UpdateRecord) -> Object {

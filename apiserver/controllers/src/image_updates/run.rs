@@ -1,7 +1,8 @@
 //! Takes a scheduled run of automatic image updates as far as the request for a rollout.
 
-use minipod_api_types::image_updates::{
-    ImageUpdate, SCHEDULE, TIME_ZONE, TimedMessage, UpdateRecord, UpdateSettings, UpdateStep,
+use minipod_api_types::{
+    image_updates::{ImageUpdate, SCHEDULE, TIME_ZONE, TimedMessage, UpdateRecord, UpdateSettings, UpdateStep},
+    update_trial::TrialPhase,
 };
 use minipod_proto::v1::Time;
 
@@ -11,6 +12,7 @@ use super::{
     queries::{ImageQueries, MAX_BACKOFF_S},
     schedule,
     subject::{RolloutState, UpdateSubject},
+    trial,
 };
 use crate::{ControllerPlan, PlanContext};
 
@@ -22,7 +24,7 @@ const PREPARATION_WINDOW_S: i64 = 6 * 3_600;
 const RECHECK_OBSTACLE_S: i64 = 30;
 /// Messages quote registries, and the record must stay small.
 const MAX_MESSAGE_CHARS: usize = 500;
-const BLOCKED: &str = "ImageUpdateBlocked";
+pub(super) const BLOCKED: &str = "ImageUpdateBlocked";
 
 /// Plans one reconcile pass of an object whose update is not rolling out.
 pub(super) struct RunPlanner<'a> {
@@ -214,10 +216,22 @@ impl RunPlanner<'_> {
 
     /// Moves on to the rollout once all volumes that are writable at that moment have their backup.
     fn back_up(&mut self) -> Result<(), UpdateError> {
+        if self.record.closed_trial().is_some_and(|(_, trial)| trial.phase == TrialPhase::Stopping) {
+            return Ok(());
+        }
+
         let wanted = backups::wanted_plans(self.subject, &self.settings.destination, self.record, self.context.view)?;
         let Some(backups) = backups::make(&wanted, self.context, self.plan)? else { return Ok(()) };
-        let Some(update) = self.record.pending.take() else { return Ok(()) };
 
+        // The backup of the running app leaves only the latest changes for the one that a trial makes.
+        let Some(update) = &mut self.record.pending else { return Ok(()) };
+        if let Some(trial) = &mut update.trial {
+            trial.enter(TrialPhase::Testing, self.context.now);
+        } else if !trial::begin(self.subject, update, self.context, self.plan) {
+            return Ok(());
+        }
+
+        let Some(update) = self.record.pending.take() else { return Ok(()) };
         for change in &update.changes {
             self.record.candidates.remove(&change.reference);
             candidates::remember(self.record, &change.from);

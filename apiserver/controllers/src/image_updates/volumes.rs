@@ -3,9 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use minipod_api_types::update_trial::Trial;
 use minipod_decisions::{jobs::may_create_pods, sidecar::selection::Selection};
 use minipod_proto::{
     Kind, Resource,
+    network_names::PROJECT_LABEL,
     sidecars::Sidecar,
     templates,
     v1::{Container, PersistentVolumeClaim, Pod, Volume},
@@ -35,6 +37,18 @@ pub(super) fn claims_of_app(subject: &UpdateSubject, view: &dyn ClusterView) -> 
         }
     }
     Ok(claims)
+}
+
+/// The PVCs whose data a trial returns.
+pub(super) fn claims_of_trial(namespace: &str, trial: &Trial, view: &dyn ClusterView) -> WritableClaims {
+    let mut claims = WritableClaims::new();
+    for object in view.list(Kind::PersistentVolumeClaim, namespace) {
+        if let Some(claim) = object.as_claim().filter(|claim| trial.data.iter().any(|item| item.claim == claim.name()))
+        {
+            add_claim(claim, &mut claims);
+        }
+    }
+    claims
 }
 
 /// Another workload's volume that is lost or gone does not block the update. One with an unreadable
@@ -146,7 +160,15 @@ fn add_volumes_of(
             add_claim(&claim, claims);
             continue;
         }
-        check_source(volume)?;
+        match (check_source(volume), &volume.host_path) {
+            (Err(_), Some(source)) if pod.meta().labels.contains_key(PROJECT_LABEL) => {
+                return Err(UpdateError::Blocked(format!(
+                    "backups do not include {}: add it to x-minipod.data.backup, or mount it with :ro",
+                    source.path
+                )));
+            }
+            (checked, _) => checked?,
+        }
 
         let Some(source) = volume.persistent_volume_claim.as_ref().filter(|source| !source.read_only) else { continue };
         let key = format!("{}/{}", pod.namespace(), source.claim_name);
@@ -176,7 +198,7 @@ fn claim_for_host_path(pod: &Pod, volume: &Volume, view: &dyn ClusterView) -> Op
     claims.find(|claim| matches!(claim.host_paths(), Ok(Some(paths)) if paths.covers(path)))
 }
 
-fn check_source(volume: &Volume) -> Result<(), UpdateError> {
+pub(super) fn check_source(volume: &Volume) -> Result<(), UpdateError> {
     // Sockets and character devices store nothing.
     if volume.host_path.as_ref().is_some_and(|source| !matches!(source.r#type.as_str(), "Socket" | "CharDevice")) {
         Err(unprotected(volume, "a hostPath"))

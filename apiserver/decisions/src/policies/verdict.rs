@@ -96,7 +96,13 @@ impl NamespacePolicies {
     /// The keys of the policies that block ingress to the receiver, a pod of this namespace. Empty: allowed.
     #[must_use]
     pub fn blocking_ingress(&self, connection: Connection) -> Vec<&str> {
-        let isolating: Vec<_> = self.selecting(connection.to).filter(|policy| policy.isolates_ingress).collect();
+        let isolating = self.selecting(connection.to).filter(|policy| policy.isolates_ingress);
+        let (trials, isolating): (Vec<_>, Vec<_>) = isolating.partition(|policy| policy.is_for_trial());
+        let admits = |policy: &SelectingPolicy| policy.ingress.iter().any(|rule| self.has_peer(rule, connection.from));
+        if let Some(closed) = trials.into_iter().find(|trial| !admits(trial)) {
+            return vec![closed.key.as_str()];
+        }
+
         let mut rules = isolating.iter().flat_map(|policy| &policy.ingress);
         if rules.any(|rule| self.has_peer(rule, connection.from) && has_port(rule, connection)) {
             return Vec::new();

@@ -19,6 +19,7 @@ use minipod_apiserver_outbound::{
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::Tenant;
 use minipod_apiserver_write::request::{Operation, WriteRequest};
+use minipod_decisions::closed_apps;
 use minipod_proto::{Kind, v1::Pod};
 use tonic::{
     body::Body,
@@ -66,6 +67,10 @@ impl KubernetesApi {
             Ok(pod) => (Box::new(pod), port.to_owned()),
             Err(_) => self.outbound.pod_of_service(&call.namespace, name, port).await.map_err(ApiError::from)?,
         };
+        if let Some(refusal) = closed_apps::entry_refusal(&pod, &*self.chain.registry.cache) {
+            return Err(ApiError::Precondition(refusal).into());
+        }
+
         let connection = self.outbound.to_pod(Tenant::user(&user), &pod, &port).await?;
         let path = format!("/{}", call.rest.strip_prefix('/').unwrap_or_default());
         let own_path = HeaderValue::try_from(request.uri().path());

@@ -1,5 +1,5 @@
-//! Warns about Deployments that will start on restored data with other images than those that wrote it. A restore never
-//! changes an existing Deployment.
+//! Warns about Deployments that will start on restored data with other images than those that wrote it. A restore changes
+//! an existing Deployment only to undo a failed automatic update.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,9 @@
 //! The entry point for translating a Compose project into Kubernetes objects. It also decides the order in which
 //! `minictl compose up` starts the services. Services that share a pod form a group, which is named after its leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use minipod_api_types::update_trial::Dependency;
 use minipod_compose_file::{ComposeProblems, ComposeProject, DependencyCondition, FileLocation};
 use minipod_proto::{Kind, names::dns_label};
 use serde_json::{Value, json};
@@ -26,7 +27,7 @@ use crate::{
     plan::{AwaitedService, ComposePlan, PlannedService},
     pod::{self, PodContext},
     ports::ProjectPorts,
-    process, service_names, unsupported_keys, workload,
+    process, service_names, unsupported_keys, updates, workload,
 };
 
 /// The pod template annotation that holds a hash of the dependencies whose changes must restart the pod.
@@ -34,6 +35,7 @@ const RESTARTS_WITH: &str = "compose.minipod.dev/restarts-with";
 
 /// What dependents need to know about a service that is already translated.
 struct EarlierService {
+    workload: String,
     fingerprint: String,
     is_one_off: bool,
     has_check: bool,
@@ -164,16 +166,32 @@ fn add_workload<'a>(
             access_points: pod_context.access_points.of_services.remove(member.name).unwrap_or_default(),
         })
         .collect();
-    let is_loaded =
-        services.iter().all(|service| service.build.is_some() || pod_context.images.contains_key(&service.image));
-    let fingerprint = workload::add(draft, group, pod, is_loaded);
+    // A service with `image` and `build` may be pulled.
+    let is_loaded = group
+        .members
+        .iter()
+        .all(|member| member.service.image.as_ref().is_none_or(|image| pod_context.images.contains_key(&image.value)));
+    let depends_on = if updates::are_used(draft.project) { dependency_list(group, earlier) } else { None };
+    let fingerprint = workload::add(draft, group, pod, is_loaded, depends_on);
     for member in &group.members {
         let fingerprint = fingerprint.clone();
         let has_check = health::effective_check(draft, member).is_some();
-        earlier.insert(member.name, EarlierService { fingerprint, is_one_off: group.is_one_off, has_check });
+        let workload = group.leader().id.clone();
+        earlier.insert(member.name, EarlierService { workload, fingerprint, is_one_off: group.is_one_off, has_check });
     }
 
     services
+}
+
+/// The value of the annotation from which automatic updates learn a Deployment's `depends_on`.
+fn dependency_list(group: &ServiceGroup, earlier: &BTreeMap<&str, EarlierService>) -> Option<String> {
+    let mut entries = BTreeSet::new();
+    for (_, name, dependency) in group.dependencies() {
+        let Some(other) = earlier.get(name).filter(|other| !other.is_one_off) else { continue };
+        entries.insert(Dependency { workload: &other.workload, restart: dependency.value.restart }.to_string());
+    }
+
+    (!entries.is_empty() && !group.is_one_off).then(|| Vec::from_iter(entries).join(","))
 }
 
 fn awaited(

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use minipod_api_types::image_updates::{BACKUP_TO, MIN_AGE, SCHEDULE, TIME_ZONE, UpdateSettings};
-use minipod_compose_file::UntypedValue;
+use minipod_compose_file::{ComposeProject, UntypedValue};
 
 use crate::{
     diagnostics::Diagnostics,
@@ -54,6 +54,12 @@ pub(crate) fn annotations(draft: &mut ProjectDraft, group: &ServiceGroup) -> Ann
         diagnostics.refuse(&own.location, leader.key(KEY), wanted);
     }
     Annotations::new()
+}
+
+/// Whether the project or one of its services has the key.
+pub(crate) fn are_used(project: &ComposeProject) -> bool {
+    let of_services = project.services.values().map(|service| service.minipod.as_ref());
+    of_services.chain([project.minipod.as_ref()]).any(|extension| section(extension).is_some())
 }
 
 /// Why a group cannot follow its image tags.

@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use minipod_api_types::update_trial::DEPENDS_ON;
 use minipod_compose_file::RestartRule;
 use minipod_proto::{
     Kind, fill,
@@ -37,7 +38,13 @@ pub(crate) fn kind_of(group: &ServiceGroup) -> Kind {
 }
 
 /// Adds the workload and returns a hash of its pods' configuration. `is_loaded` means that no image needs a pull.
-pub(crate) fn add(draft: &mut ProjectDraft, group: &ServiceGroup, mut pod: PodDraft, is_loaded: bool) -> String {
+pub(crate) fn add(
+    draft: &mut ProjectDraft,
+    group: &ServiceGroup,
+    mut pod: PodDraft,
+    is_loaded: bool,
+    depends_on: Option<String>,
+) -> String {
     let leader = group.leader();
     pod.labels.insert(PROJECT_LABEL.to_owned(), draft.namespace.clone());
     pod.labels.insert(SERVICE_LABEL.to_owned(), leader.id.clone());
@@ -69,7 +76,8 @@ pub(crate) fn add(draft: &mut ProjectDraft, group: &ServiceGroup, mut pod: PodDr
         true => job(draft, leader, &fingerprint),
         false => deployment(draft, group, &pod, is_loaded),
     };
-    for (annotation, value) in updates::annotations(draft, group) {
+    let depends_on = depends_on.map(|list| (DEPENDS_ON, list));
+    for (annotation, value) in updates::annotations(draft, group).into_iter().chain(depends_on) {
         fields["metadata"]["annotations"][annotation] = value.into();
     }
 

@@ -27,6 +27,7 @@ struct RevisionContent {
     edited: Vec<String>,
 }
 
+/// Returns to the revision with this number, or else to the last good one.
 pub async fn run(connection: &Connection, name: &str, number: Option<i64>) -> Result<(), CliError> {
     // The controller may write the status at the same time.
     let (target, content) = waiting::retry_on_conflict(async || request(connection, name, number).await).await?;

@@ -1,7 +1,7 @@
 //! `minictl rollout`: manages the rollout of a Deployment, StatefulSet, DaemonSet or Sidecar (minipod's kind that
 //! injects a sidecar container into pods).
 
-mod guarded_undo;
+pub mod guarded_undo;
 mod revisions;
 mod status;
 pub mod tracking;

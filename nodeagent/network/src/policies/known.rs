@@ -152,7 +152,10 @@ impl KnownPolicies {
         }
         let known = self.pods.entry(meta.uid.clone()).or_default();
         known.address = Some(address);
+
+        let mut policies = self.selecting.in_namespace(&known.namespace);
         isolation(&self.selecting, known) != Isolation::default()
+            || policies.any(|policy| policy.message.is_for_trial() && policy.selects(&known.labels))
     }
 
     /// Releases the address of a pod whose last process has exited.
@@ -232,9 +235,13 @@ impl KnownPolicies {
         let mut ipv6 = Ipv6Policies::default();
         let mut planned = Vec::new();
         for (policy, pods) in self.policies_to_load() {
-            table.allow(Direction::Ingress, policy, &pods, &self.selecting);
-            table.allow(Direction::Egress, policy, &pods, &self.selecting);
-            ipv6.allow(policy, &pods);
+            if policy.is_for_trial() {
+                table.close(policy, &pods, &self.selecting);
+            } else {
+                table.allow(Direction::Ingress, policy, &pods, &self.selecting);
+                table.allow(Direction::Egress, policy, &pods, &self.selecting);
+                ipv6.allow(policy, &pods);
+            }
             planned.push(policy.key.clone());
         }
         self.planned = planned;
@@ -257,7 +264,8 @@ fn isolation(set: &PolicySet, pod: &LocalPod) -> Isolation {
         // Any policy may select this pod.
         return pod.retained_isolation.or(Isolation { ingress: !set.is_empty(), egress: !set.is_empty() });
     }
-    let selecting = set.in_namespace(&pod.namespace).filter(|policy| policy.selects(&pod.labels));
+    let selecting =
+        set.in_namespace(&pod.namespace).filter(|policy| !policy.message.is_for_trial() && policy.selects(&pod.labels));
     selecting.fold(pod.retained_isolation, |sum, policy| {
         sum.or(Isolation { ingress: policy.message.isolates_ingress, egress: policy.message.isolates_egress })
     })

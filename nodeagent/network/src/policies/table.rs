@@ -192,6 +192,22 @@ impl Table {
         self.add_policy(direction, name, pods.iter().map(|pod| pod.address), lines);
     }
 
+    /// Adds the policy of an update's trial, which drops the connections from all but its peers. It comes before the
+    /// other policies, and leaves the peers' connections to them.
+    pub fn close(&mut self, policy: &SelectingPolicy, pods: &[Selected], set: &PolicySet) {
+        self.add_base();
+        let mut lines = Vec::new();
+        for rule in &policy.ingress {
+            let peers = self.group(SetKind::Address, rule.peer_group, pods, set);
+            lines.extend(peers.map(|peers| format!("ip saddr {peers} return")));
+        }
+        lines.push("drop".to_owned());
+
+        let direction = Direction::Ingress;
+        self.add_policy(direction, chain_name(direction, &policy.key), pods.iter().map(|pod| pod.address), lines);
+        self.chains.entry(direction.policy_list()).or_default().rotate_right(1);
+    }
+
     fn add_policy(
         &mut self,
         direction: Direction,

@@ -4,7 +4,7 @@ use std::net::{IpAddr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
-use minipod_proto::policies::Member;
+use minipod_proto::policies::{Member, TRIAL_POLICY};
 use minipod_proto::v1::policy_changes::Group;
 use minipod_proto::v1::selecting_policy::{Block, Port, Rule};
 use minipod_proto::v1::{
@@ -454,6 +454,30 @@ fn a_deleted_pod_keeps_a_deleted_policy_until_it_terminates() {
         node.known.release("b");
         node.apply_message(NetworkRules::default());
         node.expect(A, B, 80, true);
+    });
+}
+
+#[test]
+fn the_policy_of_a_trial_overrides_the_others_and_allows_nothing_by_itself() {
+    on_a_node(|dir| {
+        let mut node = Node::new(dir);
+        let from_a = vec![Rule { peer_group: 1, ..Rule::default() }];
+        let trial = SelectingPolicy { key: format!("n/{TRIAL_POLICY}"), ..policy("b", Some(from_a), None) };
+        let on_port_80 = vec![Rule { blocks: block("0.0.0.0/0", &[]), ports: vec![udp(80, 80)], ..Rule::default() }];
+        let own = policy("b", Some(on_port_80), None);
+
+        for (policies, from_a_to_81, from_c) in
+            [(vec![trial.clone()], true, false), (vec![own.clone(), trial], false, false), (vec![own], false, true)]
+        {
+            node.set(policies, vec![group(1, Member::at(ip(A)))]);
+            node.depart("b");
+            node.arrive("b", B);
+
+            node.expect(A, B, 80, true);
+            node.expect(A, B, 81, from_a_to_81);
+            node.expect(C, B, 80, from_c);
+            node.expect(B, C, 80, true);
+        }
     });
 }
 

@@ -66,7 +66,7 @@ use super::{
     StoredDeployment, StoredReplicaSet,
     scaling::{Limits, PodCounts, Size},
 };
-use crate::{ControllerPlan, PlanContext, owner::count, pods};
+use crate::{ControllerPlan, PlanContext, image_updates::TrialEffect, owner::count, pods};
 
 /// The latest rollout of a guarded Deployment, as one reconcile pass sees it.
 pub(super) struct GuardedRollout {
@@ -81,6 +81,8 @@ pub(super) struct GuardedRollout {
     pub awaits_images: bool,
     /// The pins that nodes have resolved. The pull waits until the new ReplicaSet has them.
     pub resolved_pins: ImagePins,
+    /// Whether the old pods must be gone before new ones start, because an automatic update may change their data.
+    pub stops_first: bool,
     /// See [`phases::PassFindings::lacks_finalizers`].
     lacks_finalizers: bool,
 }
@@ -98,7 +100,8 @@ impl GuardedRollout {
     ) -> Option<GuardedRollout> {
         let settings = GuardSettings::of(deployment.meta())?;
         let mut counts: Vec<PodCounts> = sets.iter().map(|set| true_counts(set, context, plan)).collect();
-        let facts = phases::PhaseInputs { deployment, settings, sets, counts: &counts, request, context };
+        let trial = TrialEffect::on(deployment.meta());
+        let facts = phases::PhaseInputs { deployment, settings, sets, counts: &counts, request, trial, context };
         let (next, findings) = facts.next(stored.clone(), wanted(), plan);
         if let Some(index) = sets.iter().position(|set| next.is_unverified(set.name())) {
             counts[index].available = counts[index].available.min(next.progress.proved);
@@ -106,7 +109,17 @@ impl GuardedRollout {
 
         let phases::PassFindings { is_evaluating, resolved_pins, lacks_finalizers } = findings;
         let awaits_images = next.progress.needs_pull && deployment.spec().replicas > 0;
-        Some(GuardedRollout { stored, next, is_evaluating, counts, awaits_images, resolved_pins, lacks_finalizers })
+        let stops_first = trial.is_some();
+        Some(GuardedRollout {
+            stored,
+            next,
+            is_evaluating,
+            counts,
+            awaits_images,
+            resolved_pins,
+            stops_first,
+            lacks_finalizers,
+        })
     }
 
     /// Overrides the sizes of a rollback until it is certain that the volumes are untouched. The other revisions' pods

@@ -28,6 +28,7 @@ use super::{
 };
 use crate::{
     ControllerPlan, PlanContext, SharedObject,
+    image_updates::TrialEffect,
     owner::count,
     pods,
     rollout_analysis::{ALLOWED_STARTUP_EXITS, RolloutRules},
@@ -57,6 +58,8 @@ pub(super) struct PhaseInputs<'a> {
     pub counts: &'a [PodCounts],
     /// What a user has just asked for.
     pub request: Option<&'a RevisionRequest>,
+    /// What the trial of an automatic update says about the data.
+    pub trial: Option<TrialEffect>,
     pub context: &'a PlanContext<'a>,
 }
 
@@ -189,6 +192,10 @@ impl<'a> PhaseInputs<'a> {
 
     /// Whether volumes forbid a rollback once a container of another revision may have started.
     fn needs_permission(&self, record: &RolloutRecord) -> bool {
+        if let Some(trial) = self.trial {
+            return trial == TrialEffect::ForbidsRollback;
+        }
+
         // An intermediate revision may have changed data in PVCs that only the stable revision still references.
         let stable = self.find(&record.verdict.stable);
         !self.settings.goes_back_with_claims
@@ -197,7 +204,7 @@ impl<'a> PhaseInputs<'a> {
 
     /// Like [`PhaseInputs::needs_permission`], but a rollback in place is free if it replaces no container with data.
     fn rollback_needs_permission(&self, record: &RolloutRecord) -> bool {
-        self.needs_permission(record) && !self.rollback_keeps_writers(record)
+        self.needs_permission(record) && (self.trial.is_some() || !self.rollback_keeps_writers(record))
     }
 
     fn rollback_keeps_writers(&self, record: &RolloutRecord) -> bool {

@@ -8,9 +8,12 @@ mod tests;
 
 use std::{collections::BTreeSet, net::Ipv4Addr};
 
-use minipod_api_types::{DaemonSet, Endpoint, EndpointSlice, Protocol};
+use minipod_api_types::{DaemonSet, Endpoint, EndpointSlice, Protocol, update_trial::TrialPhase};
 use minipod_apiserver_network_rules::short_names::has_short_names;
-use minipod_decisions::service_selection::selects;
+use minipod_decisions::{
+    closed_apps::{self, ClosedApp},
+    service_selection::selects,
+};
 use minipod_proto::{
     Kind,
     annotation_record::AnnotationRecord,
@@ -62,6 +65,37 @@ pub(super) fn next(
 
     plan.wake_at(context.now.plus_seconds(POLL_INTERVAL_S));
     Some(PlannedGap { since_ms, exempt_clients: exempt_clients(service, selected, view) })
+}
+
+/// The record for a Service of an app that an automatic update keeps closed. It lasts although pods are ready, and only
+/// the app's own pods reach them. The old pods may serve until they stop, because their data is copied after that.
+pub(super) fn of_trial(
+    service: &StoredService,
+    selected: &[SharedObject],
+    context: &PlanContext,
+    plan: &mut ControllerPlan,
+) -> Option<PlannedGap> {
+    let view = context.view;
+    let app = ClosedApp::in_namespace(&service.meta().namespace, view)?;
+
+    let workloads = WORKLOAD_KINDS.into_iter().flat_map(|kind| view.list(kind, &service.meta().namespace));
+    let mut members =
+        workloads.filter(|workload| app.trial.member(&workload.meta().uid).is_some()).filter_map(StoredDocument::of);
+    if !selected.iter().any(|pod| app.has_started(pod.meta()))
+        && !members.any(|member| selects(&service.typed, &member))
+    {
+        return None;
+    }
+
+    closed_apps::poll(context, plan);
+    if app.trial.phase == TrialPhase::Stopping {
+        return None;
+    }
+
+    let running = app.pods(view);
+    let addresses: BTreeSet<Ipv4Addr> =
+        running.iter().filter_map(|(_, pod)| pod.as_pod()?.status().pod_ip.parse().ok()).collect();
+    Some(PlannedGap { since_ms: app.trial.since.unix_ms(), exempt_clients: addresses.into_iter().collect() })
 }
 
 fn can_hold_connections(service: &StoredService) -> bool {

@@ -1,7 +1,12 @@
 //! The bad states in an object's record of automatic image updates.
 
-use minipod_api_types::image_updates::{KINDS, UpdateRecord};
-use minipod_proto::{Kind, v1::ObjectMeta};
+use minipod_api_types::image_updates::{ImageUpdate, KINDS, UpdateRecord};
+use minipod_proto::{
+    Kind,
+    guarded_rollouts::{GuardVerdict, RolloutPhase},
+    policies::TRIAL_POLICY,
+    v1::ObjectMeta,
+};
 
 use super::Finding;
 use crate::{ProblemKind, ProblemObject, problem::minictl};
@@ -21,22 +26,50 @@ pub(super) fn of_record(kind: Kind, meta: &ObjectMeta) -> Vec<Finding> {
         findings.push(Finding::new(ProblemKind::ImageUpdateBlocked, subject.clone(), &cause, Some(blocker.time)));
     }
 
-    if let Some(result) = record.last_result.filter(|result| result.is_unresolved) {
-        let restore = match &result.update.backups[..] {
-            [] => String::new(),
-            [only] => format!("; if the new version has changed the data, then run {}", only.restore_command()),
-            _ => "; minictl why lists the backups to restore".to_owned(),
-        };
-        let target = format!("{}/{}", kind.name().to_lowercase(), meta.name);
-        let remedy = format!("run {}{restore}", minictl(&["rollout", "undo", &target], &meta.namespace));
-
+    if let Some((update, trial)) = record.closed_trial().filter(|(_, trial)| !trial.restore_failure.is_empty()) {
+        let cause = format!(
+            "the update of {} has failed, and the app is down until its earlier data is restored: {}",
+            update.summary(),
+            trial.restore_failure
+        );
+        let mut finding = Finding::new(ProblemKind::ImageUpdateFailed, subject, &cause, Some(trial.since));
+        finding.problem.remedy = format!(
+            "fix that cause, and the restore is repeated within a minute; to restore by hand instead, first run {}",
+            minictl(&["delete", "networkpolicy", TRIAL_POLICY], &meta.namespace)
+        );
+        findings.push(finding);
+    } else if let Some(result) = record.last_result.as_ref().filter(|result| result.is_unresolved) {
         let since = Some(result.finished_at);
         let mut finding = Finding::new(ProblemKind::ImageUpdateFailed, subject, &result.message(), since);
-        finding.problem.remedy = remedy;
+        finding.problem.remedy = remedy(kind, meta, &result.update);
         findings.push(finding);
     }
 
     findings
+}
+
+fn remedy(kind: Kind, meta: &ObjectMeta, update: &ImageUpdate) -> String {
+    let target = format!("{}/{}", kind.name().to_lowercase(), meta.name);
+    let undo = minictl(&["rollout", "undo", &target], &meta.namespace);
+    let is_held = GuardVerdict::of(meta).ok().flatten().is_some_and(|verdict| verdict.phase == RolloutPhase::Held);
+
+    match &update.backups[..] {
+        _ if update.has_returned() => format!("updates go on with the tag's next version; to clear this, run {undo}"),
+        [] => format!("run {undo}"),
+        [only] if is_held => {
+            format!(
+                "to return to the old version and its data, run {}; that loses {}",
+                only.restore_command(),
+                only.loss()
+            )
+        }
+        [only] => format!(
+            "run {undo}; if the new version has changed the data, then run {}, which loses {}",
+            only.restore_command(),
+            only.loss()
+        ),
+        _ => format!("run {undo}; minictl why lists the backups to restore"),
+    }
 }
 
 #[cfg(test)]

@@ -53,25 +53,32 @@ pub fn lines(meta: &ObjectMeta, now: Time) -> Vec<String> {
 fn backup_lines(result: &UpdateResult) -> Vec<String> {
     let backups = &result.update.backups;
     let mut lines = Vec::new();
-    if result.is_unresolved && !backups.is_empty() {
-        lines.push("a restore loses all writes since the backup".to_owned());
+    let needs_restore = result.is_unresolved && !result.update.has_returned();
+    if needs_restore && !result.update.no_return.is_empty() {
+        lines.push(format!("the data has not returned by itself, because {}", result.update.no_return));
     }
 
     for backup in backups {
-        lines.push(if result.is_unresolved {
-            format!("to restore the earlier data: {}", backup.restore_command())
+        if needs_restore {
+            lines.push(format!("a restore loses {}", backup.loss()));
+            lines.push(format!("to restore the earlier data: {}", backup.restore_command()));
         } else {
-            format!(
+            lines.push(format!(
                 "backup from before it: {} in destination {}, namespace {}",
                 backup.name, backup.destination, backup.namespace
-            )
-        });
+            ));
+        }
     }
 
     lines
 }
 
 fn activity(record: &UpdateRecord) -> String {
+    if let Some((update, trial)) = record.closed_trial() {
+        let failure = if trial.restore_failure.is_empty() { "" } else { "; that has failed: " };
+        return format!("updating {}: {}{failure}{}", update.summary(), trial.phase.activity(), trial.restore_failure);
+    }
+
     if let Some(update) = &record.pending {
         let step = match update.step {
             UpdateStep::Pulling => "pulling",
@@ -105,6 +112,7 @@ mod tests {
             namespace: "shop".into(),
             destination: "nas".into(),
             name: "b".into(),
+            time: None,
         });
         let mut meta = ObjectMeta::default();
         assert_eq!(section(&meta, Time::default()), [""; 0]);

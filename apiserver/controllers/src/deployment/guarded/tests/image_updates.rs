@@ -22,7 +22,7 @@ use crate::{
     sleep::tests::{SERVICE, report_idle},
 };
 
-const NIGHTLY: &str = "minipod.dev/update-schedule: '0 3 * * *', minipod.dev/update-author: ann";
+pub(super) const NIGHTLY: &str = "minipod.dev/update-schedule: '0 3 * * *', minipod.dev/update-author: ann";
 const CLAIM: &str = "persistentVolumeClaim: {claimName: data}";
 const STORAGE: &str = "kind: PersistentVolumeClaim\nmetadata: {name: data}\n---\n\
     kind: PersistentVolumeClaim\nmetadata: {name: remote}\nspec: {storageClassName: nfs}\n---\n\
@@ -49,24 +49,24 @@ impl World {
         self.cluster.context().view.get(Kind::Deployment, "default/a").expect("the Deployment")
     }
 
-    fn update_record(&self) -> UpdateRecord {
+    pub(super) fn update_record(&self) -> UpdateRecord {
         UpdateRecord::of(self.updated_object().meta()).expect("a readable record").expect("a record")
     }
 
-    fn update_result(&self) -> UpdateResult {
+    pub(super) fn update_result(&self) -> UpdateResult {
         self.update_record().last_result.expect("a result")
     }
 
-    fn update_blocker(&self) -> String {
+    pub(super) fn update_blocker(&self) -> String {
         self.update_record().blocker().map(|blocker| blocker.message.clone()).unwrap_or_default()
     }
 
-    fn move_tag(&mut self, build: &str) -> &mut World {
+    pub(super) fn move_tag(&mut self, build: &str) -> &mut World {
         self.cluster.nodes.registry.push("good", build);
         self
     }
 
-    fn start_next_run(&mut self) -> &mut World {
+    pub(super) fn start_next_run(&mut self) -> &mut World {
         let due_s = self.update_record().due_at.expect("a next run").seconds;
         while self.cluster.context().now.seconds < due_s {
             self.cluster.pass((due_s - self.cluster.context().now.seconds).min(HOUR));

@@ -13,5 +13,6 @@ mod requests;
 mod retries;
 mod target_ports;
 mod undo;
+mod update_trials;
 mod way_back;
 mod world;
