@@ -36,7 +36,7 @@ const PRIORITY_STEP: u32 = 10;
 const LOCAL_TABLE: u32 = 255;
 const CREATE_OR_REPLACE: u16 = NLM_F_CREATE | NLM_F_REPLACE;
 /// How long a new pod waits at most for a kernel thread to make its address usable.
-const ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
+const ADDRESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state that the routing rules reflect.
 #[derive(Debug, Clone, Copy)]
@@ -228,23 +228,28 @@ pub(super) fn configure_pod(inside: &mut Netlink, index: u32, address: Ipv6Addr,
     own.header.flags = AddressHeaderFlags::Nodad;
     own.header.index = index;
     own.attributes = vec![AddressAttribute::Address(IpAddr::V6(address))];
-    inside.call(RouteNetlinkMessage::NewAddress(own.clone()), CREATE_OR_REPLACE)?;
+    inside.call(RouteNetlinkMessage::NewAddress(own), CREATE_OR_REPLACE)?;
 
     inside.call(RouteNetlinkMessage::NewNeighbour(neighbour(index, ROUTER, &bridge.mac)), CREATE_OR_REPLACE)?;
     let default_route = route(vec![RouteAttribute::Gateway(RouteAddress::Inet6(ROUTER)), RouteAttribute::Oif(index)]);
     inside.call(RouteNetlinkMessage::NewRoute(default_route), CREATE_OR_REPLACE)?;
 
-    // Even without duplicate address detection, a new address is tentative for a moment.
+    // A kernel thread adds the address's local route a moment later. Until then the pod can send, but loses the replies.
     let deadline = Instant::now() + ADDRESS_TIMEOUT;
-    while is_tentative(&inside.get(RouteNetlinkMessage::GetAddress(own.clone()))?) && Instant::now() < deadline {
+    while !is_local(inside, address)? && Instant::now() < deadline {
         thread::sleep(Duration::from_millis(1));
     }
     Ok(())
 }
 
-fn is_tentative(response: &RouteNetlinkMessage) -> bool {
-    let RouteNetlinkMessage::NewAddress(address) = response else { return false };
-    address.header.flags.contains(AddressHeaderFlags::Tentative)
+fn is_local(netlink: &mut Netlink, address: Ipv6Addr) -> io::Result<bool> {
+    let mut request = RouteMessage::default();
+    request.header.address_family = AddressFamily::Inet6;
+    request.header.destination_prefix_length = 128;
+    request.attributes = vec![RouteAttribute::Destination(RouteAddress::Inet6(address))];
+
+    let response = netlink.get(RouteNetlinkMessage::GetRoute(request))?;
+    Ok(matches!(response, RouteNetlinkMessage::NewRoute(found) if found.header.kind == RouteType::Local))
 }
 
 fn route_to_pod(table: u32, bridge_index: u32, pod: Ipv6Addr) -> RouteMessage {
