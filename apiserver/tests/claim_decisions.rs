@@ -15,6 +15,7 @@ use minipod_apiserver_volumes::decide::{
     agenda::{Action, agenda, has_hanging_disk, has_intact_directory},
     author::author_of,
     content::BackupContent,
+    drain,
     fencing::{FencingProof, check_loss, fencing_proof, last_possible_write, why_no_failover},
     group::ClaimGroup,
     host_paths::{check_unshared, to_restore},
@@ -33,7 +34,10 @@ use minipod_proto::{
     manifest, node_loss,
     selector::LabelSelector,
     v1::unwritable_disk::{Content, Failure},
-    v1::{ContainerImage, Node, Object, ObjectMeta, PersistentVolumeClaim as Claim, Taint, Time, UnwritableDisk},
+    v1::{
+        ContainerImage, Node, Object, ObjectMeta, PersistentVolumeClaim as Claim, PlanDrainRequest, Taint, Time,
+        UnwritableDisk,
+    },
     volume_data::{self, Hold, LastBackup, Policy, Role, Spare, Standby, StandbyPolicy},
     volume_work::{CopyName, InspectedClaim, Inspection},
 };
@@ -186,6 +190,32 @@ fn a_target_must_fit_every_pod() {
                 .rank();
         assert_eq!(ranking.nodes.is_empty(), !refusal.is_empty(), "{own} {neighbour}: {ranking:?}");
         assert!(ranking.no_fit_message().contains(refusal), "{ranking:?}");
+    }
+}
+
+#[test]
+fn a_drain_plans_one_node_for_an_app_if_any_fits_it_all() {
+    let half = "containers: [{name: c, resources: {requests: {memory: 600Mi}}}]";
+    for (web, db, drained, want) in [
+        ("", "", "a", "b b"),
+        ("", "nodeSelector: {host: c}", "a", "c c"),
+        (half, half, "a", "b c"),
+        ("", "", "a b", "c c"),
+        (half, half, "a c", "b -"),
+        ("", "", "a b c", "- -"),
+    ] {
+        let mut world = World::default();
+        world.put(node("a")).put(node("b")).put(node("c")).put(claim("files", "a")).put(claim("rows", "a"));
+        world.pod("web", "files", &format!("nodeName: a, {web}")).pod("db", "rows", &format!("nodeName: a, {db}"));
+        let request = PlanDrainRequest {
+            nodes: drained.split(' ').map(str::to_owned).collect(),
+            claims: ["n/files", "n/rows", "n/files", "n/absent"].map(str::to_owned).into(),
+        };
+
+        let plan = drain::plan(&world, &|name| Ledger::of_node(&node(name)).ok().map(Arc::new), &request);
+
+        let targets = plan.targets.values().map(|target| if target.refusal.is_empty() { &*target.node } else { "-" });
+        assert_eq!(Vec::from_iter(targets).join(" "), want, "{web}, {db}, {drained}: {plan:?}");
     }
 }
 

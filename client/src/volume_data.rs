@@ -8,8 +8,9 @@ use minipod_proto::Kind;
 use minipod_proto::v1::backups_client::BackupsClient;
 use minipod_proto::v1::volumes_client::VolumesClient;
 use minipod_proto::v1::{
-    BackupName, BackupObject, BackupSummary, DiscardCopiesRequest, MeasureClaimsRequest, PrunedRepository,
-    RecoveryReport, RecoveryRequest, VerifiedBackups, VerifyBackupsRequest, destination_usage, measured_claims,
+    BackupName, BackupObject, BackupSummary, DiscardCopiesRequest, DrainPlan, MeasureClaimsRequest, PlanDrainRequest,
+    PrunedRepository, RecoveryReport, RecoveryRequest, VerifiedBackups, VerifyBackupsRequest, destination_usage,
+    measured_claims,
 };
 
 use crate::calls::subject;
@@ -59,6 +60,15 @@ impl Client {
         let call = |channel| async { volumes_api(channel).measure(request.clone()).await };
         let operation = Operation::new("measure", "the data of PVCs");
         Ok(self.call_for(MEASURE_TIMEOUT, operation, Retry::Always, call).await?.claims)
+    }
+
+    /// Asks to which nodes a drain would take PVCs.
+    ///
+    /// # Errors
+    /// The errors common to all calls.
+    pub async fn plan_drain(&self, request: &PlanDrainRequest) -> Result<DrainPlan, ClientError> {
+        let call = |channel| async { volumes_api(channel).plan_drain(request.clone()).await };
+        self.call(Operation::new("plan", "the moves of PVCs"), Retry::Always, call).await
     }
 
     /// Tells nodes to delete the old copies of a PVC that moves, restores and failovers left behind. Returns those

@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use minipod_client::fake::Fake;
-use minipod_proto::data_kinds::VolumeRestore;
+use minipod_proto::data_kinds::{VolumeMove, VolumeRestore};
 use minipod_proto::error_reason::ErrorReason;
-use minipod_proto::v1::{BackupObject, BackupSummary, Node, Object, Pod, backup_summary};
+use minipod_proto::v1::{BackupObject, BackupSummary, DrainPlan, MoveTarget, Node, Object, Pod, backup_summary};
 use minipod_proto::{Kind, Resource, manifest, volume_data};
 use serde_json::{Value, json};
 
@@ -190,6 +190,49 @@ async fn drain_checks_all_pods_of_a_shared_claim_before_it_changes_anything() {
     assert_eq!((fake.calls("evict"), fake.stored(Kind::VolumeMove, "default/data")), (0, None));
 }
 
+fn plan_drain(fake: &Fake, node: &str, refusal: &str) {
+    let target = MoveTarget { node: node.into(), refusal: refusal.into() };
+    fake.put_drain_plan(DrainPlan { targets: [("default/data".into(), target)].into() });
+}
+
+#[tokio::test]
+async fn a_dry_run_of_drain_names_the_target_or_says_that_the_data_stays() {
+    let fake = cluster().await;
+    let words = "drain node-a --force --dry-run";
+    let stays = "would be drained; the data of PVC \"default/data\" stays";
+
+    plan_drain(&fake, "node-b", "");
+    let said = printed(&fake, words).await;
+    assert!(said.contains("would be moved to node-b") && !said.contains(stays), "{said}");
+    assert!(printed(&fake, &format!("{words} --leave-claims")).await.contains(stays));
+
+    plan_drain(&fake, "", "no node fits");
+    let ran = run(&fake, words).await;
+    assert!(ok(&ran).contains(stays) && ran.stderr.contains("no node fits"), "{}{}", ran.stdout, ran.stderr);
+}
+
+#[tokio::test]
+async fn drain_follows_its_plan_and_takes_another_node_if_that_fails() {
+    let fake = cluster().await;
+    let key = "default/data";
+    plan_drain(&fake, "node-b", "");
+
+    let server = async {
+        let target = async || VolumeMove::read(&until_new(&fake, Kind::VolumeMove, key).await).unwrap().spec.node;
+        assert_eq!(target().await, "node-b");
+        let full = json!({"phase": "Failed", "message": "no space", "reason": ErrorReason::NoNodeFits.name()});
+        end(&fake, Kind::VolumeMove, key, full).await;
+
+        assert_eq!(target().await, "");
+        assert_eq!(fake.calls("evict"), 0);
+        fake.remove(Kind::Pod, "default/db");
+        end(&fake, Kind::VolumeMove, key, json!({"phase": "Succeeded", "toNode": "node-c"})).await;
+    };
+    let (ran, ()) = tokio::join!(run(&fake, "drain node-a --force"), server);
+
+    assert!(ok(&ran).ends_with("moved to node-c\nnode/node-a drained\n"), "{}", ok(&ran));
+}
+
 fn set_ready(fake: &Fake, status: &str) {
     let mut node = Node::try_from(fake.stored(Kind::Node, "node-a").unwrap()).unwrap();
     node.status_mut().conditions = serde_json::from_value(json!([{"type": "Ready", "status": status}])).unwrap();
@@ -320,14 +363,8 @@ async fn a_destination_and_a_schedule_are_saved_while_the_server_writes_them() {
         fake.put_backup(BackupSummary::default(), Vec::new());
         fake.put(object(Kind::BackupPlan, "scheduled", "spec: {destination: nas, schedule: '@daily'}"));
 
-        // The fake serves in this thread, so a write falls between any two calls.
-        let server = async {
-            while fake.calls("update") == 0 {
-                fake.put(fake.stored(kind, key).unwrap());
-                tokio::task::yield_now().await;
-            }
-        };
-        tokio::join!(printed(&fake, words), server);
+        fake.lose_next_update();
+        printed(&fake, words).await;
 
         assert_eq!(fake.stored(kind, key).unwrap().to_json()["spec"][field], value);
         assert!(fake.calls("update") > 1, "the first attempt loses the race");

@@ -287,6 +287,10 @@ pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
 
             // The service checks the permission to mount the path, and otherwise says only why it is missing.
             "Volumes/LocateHostPath" => Authentication,
+            // The status of a move would tell the same.
+            "Volumes/PlanDrain" => {
+                Permissions(|_| Ok(vec![of_kind("create", Kind::VolumeMove.name(), "", String::new(), String::new())]))
+            }
             "Volumes/Measure" => Permissions(|bytes| {
                 let MeasureClaimsRequest { namespace, claim } = MeasureClaimsRequest::decode(bytes)?;
                 let verb = if claim.is_empty() { "list" } else { "get" };

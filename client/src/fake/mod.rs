@@ -87,6 +87,8 @@ struct State {
     epoch: u64,
     /// Error codes to inject into the next calls.
     failures: Vec<Code>,
+    /// Whether the next update fails as if another client had written first.
+    loses_next_update: bool,
     lag: Duration,
     page: usize,
     calls: HashMap<&'static str, usize>,
@@ -104,6 +106,7 @@ struct State {
     problems: ProblemList,
     open_ports: OpenPortList,
     host_path_location: minipod_proto::v1::HostPathLocation,
+    drain_plan: minipod_proto::v1::DrainPlan,
     alert_tests: problems::AlertTests,
     copy_out: Vec<copy_frame::Frame>,
     copied_in: Vec<Vec<copy_frame::Frame>>,
@@ -219,6 +222,11 @@ impl Fake {
     /// Makes the next calls fail with these codes, in order.
     pub fn fail_next(&self, codes: &[Code]) {
         self.shared.lock().failures.extend(codes);
+    }
+
+    /// Makes the next update fail as if another client had changed its object a moment before.
+    pub fn lose_next_update(&self) {
+        self.shared.lock().loses_next_update = true;
     }
 
     /// Clears all injected failures and delays.

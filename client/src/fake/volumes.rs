@@ -4,9 +4,9 @@ use futures_util::stream::BoxStream;
 use minipod_component_base::grpc_service;
 use minipod_proto::v1::volumes_server::Volumes;
 use minipod_proto::v1::{
-    DiscardCopiesRequest, DiscardedCopies, HostPathLocation, ListVolumeDirectoriesRequest, LocateHostPathRequest,
-    MeasureClaimsRequest, MeasuredClaims, RecoverVolumeRequest, RemoveVolumeDirectoryRequest, VolumeDirectory,
-    VolumeDirectoryList, VolumeTransferFrame,
+    DiscardCopiesRequest, DiscardedCopies, DrainPlan, HostPathLocation, ListVolumeDirectoriesRequest,
+    LocateHostPathRequest, MeasureClaimsRequest, MeasuredClaims, PlanDrainRequest, RecoverVolumeRequest,
+    RemoveVolumeDirectoryRequest, VolumeDirectory, VolumeDirectoryList, VolumeTransferFrame,
 };
 use tonic::{Request, Response, Status, Streaming};
 
@@ -18,6 +18,11 @@ impl Fake {
     /// Sets the response to every search for a host path.
     pub fn put_host_path_location(&self, location: HostPathLocation) {
         self.shared.lock().host_path_location = location;
+    }
+
+    /// Sets the plan for every drain.
+    pub fn put_drain_plan(&self, plan: DrainPlan) {
+        self.shared.lock().drain_plan = plan;
     }
 }
 
@@ -31,6 +36,7 @@ grpc_service! {
         fn recover(RecoverVolumeRequest) -> VolumeDirectory;
         fn transfer(Streaming<VolumeTransferFrame>) -> TransferStream;
         fn locate_host_path(LocateHostPathRequest) -> HostPathLocation;
+        fn plan_drain(PlanDrainRequest) -> DrainPlan;
     }
 }
 
@@ -61,5 +67,9 @@ impl Shared {
 
     async fn locate_host_path(&self, _: Request<LocateHostPathRequest>) -> RpcResult<HostPathLocation> {
         Ok(Response::new(self.lock().host_path_location.clone()))
+    }
+
+    async fn plan_drain(&self, _: Request<PlanDrainRequest>) -> RpcResult<DrainPlan> {
+        Ok(Response::new(self.lock().drain_plan.clone()))
     }
 }

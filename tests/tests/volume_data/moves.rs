@@ -58,6 +58,7 @@ async fn pvcs_move_with_their_pods() {
     bare.write(&cluster, "of the bare pod").await;
 
     admin.refused("drain node-a", "pods without a controller, which would be deleted: default/bare");
+    assert_eq!(admin.ok("drain node-a --force --dry-run").matches("would be moved to node-b").count(), 2);
     let visitor = Visitor::start(address, PAGE);
     admin.ok("drain node-a --force");
     for (volume_pod, note) in [(&web, "of the Deployment"), (&bare, "of the bare pod")] {
@@ -262,7 +263,7 @@ async fn host_paths_keep_a_compose_service_on_its_node(cluster: &Cluster, host_p
 
     admin.ok("uncordon node-a");
     admin.ok("annotate pvc/node-paths compose.minipod.dev/paths-copied-to=node-b");
-    assert_has(&admin.ok("volume move rows"), &["to node-b, together with node-paths"]);
+    assert_has(&admin.ok("volume move rows"), &["to node-b, together with node binding"]);
     admin.refused("volume move rows", "mounts host paths of node node-b");
     admin.ok("rollout status deployment/db");
 }

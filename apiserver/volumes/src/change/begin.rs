@@ -248,12 +248,12 @@ impl ChangePlanner<'_> {
         cluster.check_node(&from).map_err(|it| JobError::wait(format!("{}: wait for it, {remedy}", it.message())))?;
 
         // A PVC that stands for host paths need not have a directory, so the paths are checked first.
-        if spec.whole_app || self.group.anchor().is_some_and(|anchor| anchor.stands_for_paths()) {
+        if self.copies_host_paths || self.group.anchor().is_some_and(|anchor| anchor.stands_for_paths()) {
             self.rank(&spec.node, &from, &[])?;
         }
 
         let mut paths = None;
-        if spec.whole_app {
+        if self.copies_host_paths {
             app_paths::provide_directories(cluster, &self.group, &from).await?;
             paths = Some(Box::pin(MovingPaths::plan(cluster, &status.meta, &self.group, &spec.node)).await?);
         }

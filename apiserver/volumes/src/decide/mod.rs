@@ -7,6 +7,7 @@ pub mod author;
 pub mod content;
 pub mod deleted;
 pub mod disk;
+pub mod drain;
 pub mod fencing;
 pub mod group;
 pub mod health;

@@ -197,6 +197,14 @@ impl NodeSearch<'_> {
     }
 }
 
+/// The nodes that already have some of a PVC's data: a partial copy from an earlier attempt, or the standby copy.
+pub fn nodes_with_copies(claim: &RecordedClaim) -> impl Iterator<Item = &str> {
+    let data = claim.record();
+    let partial = data.spares.iter().filter(|spare| spare.role == Role::Partial).map(|spare| spare.node.as_str());
+
+    partial.chain(data.standby.iter().map(|copy| copy.node.as_str()))
+}
+
 /// Whether a node has a PVC's data or its standby copy, which may still be incomplete (listed in `spares`).
 fn has_data_on(claim: &RecordedClaim, node: &str) -> bool {
     let data = claim.record();

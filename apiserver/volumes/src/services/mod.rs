@@ -2,7 +2,7 @@
 //!
 //! | service | files |
 //! |---|---|
-//! | `Volumes` | `volumes.rs`, `orphans.rs`, `deleted_volumes.rs`, `host_path_locator.rs`, and the module `transfer` |
+//! | `Volumes` | `volumes.rs`, `orphans.rs`, `deleted_volumes.rs`, `drain_plan.rs`, `host_path_locator.rs`, and the module `transfer` |
 //! | `Backups` | `backups.rs`, `backup_maintenance.rs`, `backup_status.rs`, `image_recovery.rs` |
 //! | `NodeVolumes`, for node agents | `node_volumes.rs` |
 
@@ -10,6 +10,7 @@ mod backup_maintenance;
 mod backup_status;
 mod backups;
 mod deleted_volumes;
+mod drain_plan;
 mod host_path_locator;
 mod image_recovery;
 mod node_volumes;
@@ -21,10 +22,10 @@ use std::sync::Arc;
 use minipod_component_base::grpc_service;
 use minipod_proto::v1::{
     BackupList, BackupName, BackupPassword, DestinationNames, DestinationUsage, DiscardCopiesRequest, DiscardedCopies,
-    HostPathLocation, ListVolumeDirectoriesRequest, LocateHostPathRequest, MeasureClaimsRequest, MeasuredClaims,
-    PrunedRepository, RecoverVolumeRequest, RecoveryReport, RecoveryRequest, RemoveVolumeDirectoryRequest,
-    VerifiedBackups, VerifyBackupsRequest, VolumeDirectory, VolumeDirectoryList, VolumeTransferFrame, backups_server,
-    volumes_server,
+    DrainPlan, HostPathLocation, ListVolumeDirectoriesRequest, LocateHostPathRequest, MeasureClaimsRequest,
+    MeasuredClaims, PlanDrainRequest, PrunedRepository, RecoverVolumeRequest, RecoveryReport, RecoveryRequest,
+    RemoveVolumeDirectoryRequest, VerifiedBackups, VerifyBackupsRequest, VolumeDirectory, VolumeDirectoryList,
+    VolumeTransferFrame, backups_server, volumes_server,
 };
 use tonic::{Request, Response, Status, Streaming};
 
@@ -50,6 +51,7 @@ grpc_service! {
         fn recover(RecoverVolumeRequest) -> VolumeDirectory;
         fn transfer(Streaming<VolumeTransferFrame>) -> TransferStream;
         fn locate_host_path(LocateHostPathRequest) -> HostPathLocation;
+        fn plan_drain(PlanDrainRequest) -> DrainPlan;
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use minipod_api_types::ClusterView;
 use minipod_proto::{
     Kind,
     data_kinds::{CAUSE, Phase, Progress, VolumeMove, VolumeRestore},
@@ -33,6 +34,20 @@ impl Operation {
         self.status.claims.iter().map(|claim| (self.kind.name(), &*self.metadata.namespace, &**claim))
     }
 
+    /// Whether it is a failed move whose PVCs have left their node in another way, or have been deleted.
+    fn is_obsolete_move(&self, view: &dyn ClusterView) -> bool {
+        let Operation { kind, metadata, status, .. } = self;
+        if *kind != Kind::VolumeMove || status.phase != Phase::Failed || status.from_node.is_empty() {
+            return false;
+        }
+
+        status.claims.iter().all(|name| {
+            let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", metadata.namespace));
+            let claim = stored.as_ref().and_then(|object| object.as_claim());
+            claim.is_none_or(|claim| claim.node().is_some_and(|node| node != status.from_node))
+        })
+    }
+
     fn ended_s(&self) -> i64 {
         self.status.finished_at.unwrap_or_default().seconds
     }
@@ -44,7 +59,11 @@ pub(super) fn find(evaluation: &mut Evaluation) -> ClaimChanges {
     let moves = moves.iter().filter_map(|object| VolumeMove::read(object)).map(of_move);
     let restores = restores.iter().filter_map(|object| VolumeRestore::read(object)).map(of_restore);
     let operations = Vec::from_iter(moves.chain(restores));
-    without_redone(&operations).for_each(|operation| evaluate(evaluation, operation));
+    for operation in without_redone(&operations) {
+        if !operation.is_obsolete_move(evaluation.view) {
+            evaluate(evaluation, operation);
+        }
+    }
     claim_changes(operations)
 }
 

@@ -58,7 +58,7 @@ pub struct DrainArgs {
     /// Also evict pods without a controller. Nothing recreates them, unless their PVCs move.
     #[arg(long)]
     pub force: bool,
-    /// Only print which pods would be evicted and which PVCs would move.
+    /// Only print which pods would be evicted and where PVCs would move.
     #[arg(long, value_parser = dry_run, value_name = "MODE", num_args = 0..=1, require_equals = true,
         default_value = "none", default_missing_value = "server", hide_default_value = true, action = ArgAction::Set)]
     pub dry_run: bool,
@@ -91,6 +91,9 @@ pub async fn run(connection: &Connection, options: &DrainArgs) -> Result<(), Cli
         for pod in &pods {
             print(&format!("pod {:?} would be evicted\n", text::line(&pod.key())))?;
         }
+        for name in drain.nodes.iter().filter(|name| drain.moves.left_on(name).is_some()) {
+            drain.print_outcome(name, "would be drained")?;
+        }
         return Ok(());
     }
 
@@ -104,11 +107,7 @@ pub async fn run(connection: &Connection, options: &DrainArgs) -> Result<(), Cli
 
     set_cordoned(connection, &drain.nodes, true).await?;
     drain.run().await?;
-    for name in &drain.nodes {
-        let left = drain.moves.left_on(name).map(|names| format!("; the data of {names} stays, and its pods wait"));
-        print(&format!("node/{} drained{}\n", text::line(name), text::line(&left.unwrap_or_default())))?;
-    }
-    Ok(())
+    drain.nodes.iter().try_for_each(|name| drain.print_outcome(name, "drained"))
 }
 
 /// Fails if an eviction would destroy data in emptyDir volumes or a pod without a controller, unless the user allows
@@ -169,6 +168,11 @@ impl Drain<'_> {
     async fn check(&self, pods: &[Pod], state: &str) -> Result<(), CliError> {
         check_losses(pods, self.options, state)?;
         self.moves.check_shared_volumes(&self.nodes, pods, state).await
+    }
+
+    fn print_outcome(&self, node: &str, verb: &str) -> Result<(), CliError> {
+        let left = self.moves.left_on(node).map(|names| format!("; the data of {names} stays, and its pods wait"));
+        print(&format!("node/{} {verb}{}\n", text::line(node), text::line(&left.unwrap_or_default())))
     }
 
     /// Repeats rounds until no pod is left, or the timeout expires.

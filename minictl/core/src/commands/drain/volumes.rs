@@ -1,13 +1,13 @@
 //! Moves the PVCs of drained pods to other nodes, for `minictl drain`. A VolumeMove evicts the
 //! pods of its PVCs itself, so `drain` must not. If no move is possible, `drain` evicts the pods, and their
-//! replacements wait for the node.
+//! replacements wait for the node. The API server plans the targets before the first move, one for each app if it can.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use minipod_client::{ClientError, Query};
-use minipod_proto::data_kinds::{MoveSpec, Phase};
-use minipod_proto::v1::{Node, ObjectMeta, PersistentVolumeClaim, Pod};
+use minipod_proto::data_kinds::{MoveSpec, Phase, Progress};
+use minipod_proto::v1::{DrainPlan, MoveTarget, Node, ObjectMeta, PersistentVolumeClaim, PlanDrainRequest, Pod};
 use minipod_proto::{Kind, Resource, claims, node_loss};
 use minipod_volume_binding::anchor::HostPathAnchor;
 use minipod_volume_binding::budgets::BudgetConflict;
@@ -44,6 +44,15 @@ impl ClaimGroup {
 
     fn contains(&self, claim: &PersistentVolumeClaim) -> bool {
         claim.namespace() == self.namespace && self.claims.contains(claim.name())
+    }
+
+    /// The PVC that stands for the group in a move.
+    fn first_claim(&self) -> &str {
+        self.claims.first().map_or("", String::as_str)
+    }
+
+    fn key(&self) -> String {
+        format!("{}/{}", self.namespace, self.first_claim())
     }
 
     fn names(&self) -> String {
@@ -175,6 +184,8 @@ struct RunningMove {
     group: ClaimGroup,
     meta: ObjectMeta,
     meter: ProgressMeter,
+    /// The node from the drain's plan, if the move is restricted to it.
+    planned_node: Option<String>,
     unreachable_since: Option<Instant>,
 }
 
@@ -183,8 +194,11 @@ pub struct VolumeMoves<'a> {
     connection: &'a Connection,
     /// Whether `--leave-claims` disables moves.
     leaves_claims: bool,
-    /// The PVCs whose pods all wait for a drained node, as after a drain that could not move them.
-    stranded: Vec<ClaimGroup>,
+    /// Empty if the user may not ask for it. A move without a planned target chooses its own.
+    plan: DrainPlan,
+    /// The moves to start in the next round: those whose planned target has failed, and those of PVCs whose pods all
+    /// wait for a drained node, as after a drain that could not move them.
+    queued: Vec<ClaimGroup>,
     running: Vec<RunningMove>,
     /// The PVCs that cannot be moved.
     staying: Vec<(ClaimGroup, Blocker)>,
@@ -194,18 +208,21 @@ pub struct VolumeMoves<'a> {
 
 impl<'a> VolumeMoves<'a> {
     pub fn new(connection: &'a Connection, leaves_claims: bool) -> VolumeMoves<'a> {
-        let (stranded, running, staying, seen) = Default::default();
-        VolumeMoves { connection, leaves_claims, stranded, running, staying, seen }
+        let (plan, queued, running, staying, seen) = Default::default();
+        VolumeMoves { connection, leaves_claims, plan, queued, running, staying, seen }
     }
 
-    /// Whether a running move evicts this pod.
+    /// Whether a move evicts this pod.
     pub fn evicts(&self, pod: &Pod) -> bool {
-        self.running.iter().any(|running| running.group.is_used_by(pod))
+        self.running.iter().map(|running| &running.group).chain(&self.queued).any(|group| group.is_used_by(pod))
     }
 
     /// The state of a move that is not finished.
     pub fn unfinished(&self) -> Option<String> {
-        self.running.first().map(|running| format!("the move of {} is {}", running.group.names(), running.meter.state))
+        match self.running.first() {
+            Some(running) => Some(format!("the move of {} is {}", running.group.names(), running.meter.state)),
+            None => self.queued.first().map(|group| format!("the move of {} has not begun", group.names())),
+        }
     }
 
     /// The PVCs that stay on a node, although drained pods use them.
@@ -254,8 +271,8 @@ impl<'a> VolumeMoves<'a> {
         Ok(())
     }
 
-    /// Lists the PVCs on the nodes that will not move, and with `is_dry_run` also those that would. Also finds the PVCs
-    /// of unscheduled pods with these labels.
+    /// Plans the moves, also for the PVCs of unscheduled pods with these labels. Lists the PVCs on the nodes that will
+    /// not move, and with `is_dry_run` also those that would.
     pub async fn announce(
         &mut self,
         nodes: &[String],
@@ -272,11 +289,15 @@ impl<'a> VolumeMoves<'a> {
         }
 
         let groups = groups(&Vec::from_iter(pods.iter().chain(&waiting)), &all);
-        self.stranded = groups.iter().filter(|group| !pods.iter().any(|pod| group.is_used_by(pod))).cloned().collect();
-        for group in groups.iter().filter(|_| is_dry_run && !self.leaves_claims) {
-            match self.blocker(group).await? {
-                Some(why) => warn(group, &why),
-                None => print_escaped(&format!("{} would be moved\n", group.names()))?,
+        self.queued = groups.iter().filter(|group| !pods.iter().any(|pod| group.is_used_by(pod))).cloned().collect();
+        if self.leaves_claims {
+            let why = || Blocker::Lasting("--leave-claims".to_owned());
+            self.staying.extend(groups.iter().map(|group| (group.clone(), why())));
+        } else {
+            self.plan = self.request_plan(nodes, &groups).await?;
+            self.note_split_apps(&groups);
+            if is_dry_run {
+                self.preview(&groups).await?;
             }
         }
 
@@ -298,11 +319,61 @@ impl<'a> VolumeMoves<'a> {
         Ok(())
     }
 
+    async fn request_plan(&self, nodes: &[String], groups: &[ClaimGroup]) -> Result<DrainPlan, ClientError> {
+        let movable = groups.iter().filter(|group| group.host_path_blocker.is_none());
+        let request = PlanDrainRequest { nodes: nodes.to_vec(), claims: movable.map(ClaimGroup::key).collect() };
+        if request.claims.is_empty() {
+            return Ok(DrainPlan::default());
+        }
+
+        match self.connection.client.plan_drain(&request).await {
+            Err(ClientError::Denied { .. }) => Ok(DrainPlan::default()),
+            planned => planned,
+        }
+    }
+
+    fn planned_node(&self, group: &ClaimGroup) -> Option<&str> {
+        self.plan.targets.get(&group.key()).map(|target| target.node.as_str()).filter(|node| !node.is_empty())
+    }
+
+    fn note_split_apps(&self, groups: &[ClaimGroup]) {
+        let mut targets = BTreeMap::<(&str, &str), BTreeSet<&str>>::new();
+        for group in groups {
+            targets
+                .entry((group.namespace.as_str(), group.node.as_str()))
+                .or_default()
+                .extend(self.planned_node(group));
+        }
+
+        for ((namespace, node), targets) in targets.into_iter().filter(|(_, targets)| targets.len() > 1) {
+            let targets = Vec::from_iter(targets).join(" and ");
+            print_note!("no node fits all that app {namespace} has on {node}, so its data is split between {targets}");
+        }
+    }
+
+    /// Prints what would happen to each group.
+    async fn preview(&mut self, groups: &[ClaimGroup]) -> Result<(), CliError> {
+        for group in groups {
+            let MoveTarget { node, refusal } = self.plan.targets.get(&group.key()).cloned().unwrap_or_default();
+
+            if let Some(why) = self.blocker(group).await? {
+                self.leave(group.clone(), why);
+            } else if !refusal.is_empty() {
+                self.leave(group.clone(), Blocker::Lasting(refusal));
+            } else {
+                let target = if node.is_empty() { String::new() } else { format!(" to {node}") };
+                print_escaped(&format!("{} would be moved{target}\n", group.names()))?;
+            }
+        }
+
+        Ok(())
+    }
+
     /// Starts the moves that these pods need, and reads the state of all moves.
     pub async fn advance(&mut self, pods: &[Pod]) -> Result<(), CliError> {
-        while let Some(group) = self.stranded.last() {
+        while let Some(group) = self.queued.last() {
             self.start(group.clone()).await?;
-            self.stranded.pop();
+            self.queued.pop();
         }
 
         let mut new: Vec<&Pod> = pods.iter().filter(|pod| !self.seen.contains(pod.uid())).collect();
@@ -380,11 +451,14 @@ impl<'a> VolumeMoves<'a> {
             return Ok(());
         }
 
-        let spec = MoveSpec { claim: group.claims.first().cloned().unwrap_or_default(), ..MoveSpec::default() };
+        let node = self.planned_node(&group).unwrap_or_default().to_owned();
+        let spec = MoveSpec { claim: group.first_claim().to_owned(), node, ..MoveSpec::default() };
         match operations::start_move(self.connection, &group.namespace, &spec).await {
             Ok(started) => {
                 let meter = ProgressMeter::new(&format!("volumemove/{}", started.metadata.name), false);
-                self.running.push(RunningMove { group, meta: started.metadata, meter, unreachable_since: None });
+                let planned_node = (started.spec == spec && !spec.node.is_empty()).then_some(spec.node);
+                let meta = started.metadata;
+                self.running.push(RunningMove { group, meta, meter, planned_node, unreachable_since: None });
             }
             Err(error) if waiting::is_temporary(&error) => return Err(error.into()),
             Err(error) => self.leave(group, Blocker::Lasting(error.to_string())),
@@ -394,7 +468,7 @@ impl<'a> VolumeMoves<'a> {
     }
 
     async fn poll(&mut self, index: usize) -> Result<(), CliError> {
-        let RunningMove { group, meta, .. } = &self.running[index];
+        let RunningMove { group, meta, planned_node, .. } = &self.running[index];
         let found = operations::find(self.connection, Kind::VolumeMove, meta).await?;
         let Some(object) = found.filter(|object| object.meta().uid == meta.uid) else {
             let message = format!("the move of {} was deleted before its end", group.names());
@@ -402,6 +476,18 @@ impl<'a> VolumeMoves<'a> {
         };
 
         let status = operations::progress(&object);
+        if let Some(node) = planned_node
+            && self.has_planned_node_failed(node, &status).await?
+        {
+            print_note!("{} cannot move to {node} as planned: {}", group.names(), status.message);
+            operations::delete(self.connection, Kind::VolumeMove, object.meta()).await?;
+
+            let group = self.running.remove(index).group;
+            self.plan.targets.remove(&group.key());
+            self.queued.push(group);
+            return Ok(());
+        }
+
         let mut why_staying = match status.phase {
             Phase::Succeeded => {
                 operations::print_warnings(&object);
@@ -435,6 +521,19 @@ impl<'a> VolumeMoves<'a> {
         }
 
         Ok(())
+    }
+
+    /// The plan knows neither disk space nor images, and a move waits for its target however long that is down.
+    async fn has_planned_node_failed(&self, node: &str, status: &Progress) -> Result<bool, ClientError> {
+        match status.phase {
+            Phase::Failed => Ok(status.no_node_fits()),
+            Phase::Waiting => {
+                let target = if_found(self.connection.client.get::<Node>("", node).await)?;
+                Ok(target
+                    .is_some_and(|target| node_loss::is_marked_silent(&target) || node_loss::is_shut_down(&target)))
+            }
+            _ => Ok(false),
+        }
     }
 
     fn leave(&mut self, group: ClaimGroup, why: Blocker) {

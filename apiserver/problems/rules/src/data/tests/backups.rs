@@ -149,6 +149,15 @@ fn a_later_success_for_the_same_claim_ends_a_failed_restore() {
 }
 
 #[test]
+fn a_failed_move_ends_when_its_data_has_left_the_node() {
+    let status = "status: {phase: Failed, fromNode: a, claims: [deleted, data]}";
+    let failed = object(Kind::VolumeMove, "shop", &format!("spec: {{claim: deleted}}, {status}"));
+
+    Fixture::new([failed.clone(), claim("a", |_| {})]).lists("MoveFailed").put(claim("b", |_| {})).lists("");
+    Fixture::new([failed]).lists("");
+}
+
+#[test]
 fn the_next_try_of_an_automatic_move_does_not_end_its_problem() {
     let drain = |phase: &str| {
         let mut change = aged(object(Kind::VolumeMove, "shop", &format!("status: {{phase: {phase}}}")), 0);
