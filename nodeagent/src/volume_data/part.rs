@@ -189,6 +189,6 @@ pub(super) fn undo(claim_copies: &ClaimCopies, claim: &CopyName, by: Option<Stri
     }
 
     claim_copies.check_unused(&claim_copies.directory(claim)?)?;
-    journals.write(JournalName::Epoch(claim.epoch), &reversed).map_err(failed)?;
+    journals.write_undo(claim.epoch, &reversed).map_err(failed)?;
     journals.finish(claim.epoch).map(drop).map_err(refused)
 }

@@ -227,12 +227,15 @@ fn a_link_costs_only_the_host_paths(project: &Project<'_>) {
 }
 
 async fn the_paths_outlive_their_claim_and_come_back_with_it(project: &Project<'_>) {
+    // Backups leave out what the restore of one path has replaced.
+    assert_has(&project.app.shell(project.cluster, "ls -A /db").await, &[".minipod-restore"]);
     project.says("backup create");
     project.says("delete deployment/app pvc/paths pvc/db");
     assert_eq!(project.read("var/data/note"), "second");
 
     fs::remove_dir_all(&project.root).expect("removed");
     project.says("backup restore latest");
+    assert!(!project.app.shell(project.cluster, "ls -A /db").await.contains(".minipod-restore"));
     assert_eq!(project.notes().await, "second second second");
 
     let parent = project.root.join("var").metadata().expect("restored");

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::files;
 
 const STAGED_PREFIX: &str = "incoming-";
-const REPLACED_PREFIX: &str = "replaced-";
+pub(super) const REPLACED_PREFIX: &str = "replaced-";
 
 /// How far an exchange has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -257,7 +257,7 @@ impl Journal {
         }
     }
 
-    fn check_incoming(&self) -> Result<(), FileError> {
+    pub(super) fn check_incoming(&self) -> Result<(), FileError> {
         for swap in self.swaps.iter().filter(|swap| swap.has_incoming) {
             let places = self.places(swap);
             if !files::exists(&places.incoming)? {

@@ -7,7 +7,7 @@
 //! ```text
 //! claims/.host-restores/UID/EPOCH.json        the journal. It is outside the PVC's directory, which pods can write
 //! BASE/.minipod-restore/incoming-ID/ENTRY     the staged content
-//! BASE/.minipod-restore/replaced-ID/ENTRY     what it has replaced. Only the user deletes this
+//! BASE/.minipod-restore/replaced-ID/ENTRY     what it has replaced. Beside host paths, only the user deletes this
 //! ```
 //!
 //! A restore of one path, also in a PVC's own directory, records its journal for the present epoch instead.
@@ -16,6 +16,7 @@
 
 pub(crate) mod arrival;
 mod exchange;
+pub(crate) mod expiry;
 mod files;
 #[cfg(test)]
 mod tests;
@@ -86,6 +87,14 @@ impl Journals {
         protected(path).write(&serde_json::to_vec(journal)?)
     }
 
+    /// Records the undo of an exchange, unless the replaced content has expired since the undo was planned.
+    pub fn write_undo(&self, epoch: u64, undo: &Journal) -> Result<(), FileError> {
+        let _guard = EXCHANGING.lock().unwrap_or_else(PoisonError::into_inner);
+        undo.check_incoming()?;
+
+        self.write(JournalName::Epoch(epoch), undo)
+    }
+
     /// Turns the partial journal into that of `epoch`.
     pub fn seal(&self, epoch: u64) -> Result<(), FileError> {
         let path = self.path(JournalName::Epoch(epoch));
@@ -147,10 +156,15 @@ impl Journals {
 
 /// Completes a pending restore of the PVC with this directory. A pod must not start before.
 pub(super) fn finish(claim_dir: &Path) -> Result<(), FileError> {
+    let (journals, epoch) = journals_and_epoch(claim_dir);
+    journals.finish(epoch).map(drop)
+}
+
+fn journals_and_epoch(claim_dir: &Path) -> (Journals, u64) {
     let name = claim_dir.file_name().unwrap_or_default().to_string_lossy();
     let (uid, epoch) = split_copy_id(name.rsplit('_').next().unwrap_or_default());
 
-    Journals::of(claim_dir.parent().unwrap_or(claim_dir), uid).finish(epoch).map(drop)
+    (Journals::of(claim_dir.parent().unwrap_or(claim_dir), uid), epoch)
 }
 
 /// A unique name for the directories of one restore, which begins with the time.

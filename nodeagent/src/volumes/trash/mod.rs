@@ -4,12 +4,14 @@
 //! claims/.deleted-NAMESPACE_NAME_ID    the directory, or its link into a btrfs image
 //! claims/.records/ID.deleted           its record
 //! claims/.records/UID.secrets          the Secrets of a volume's pod, see `secrets.rs`
+//! claims/.records/ID.replaced          how long replaced paths stay in a volume, see `replaced_paths.rs`
 //! ```
 //!
 //! The record is written before the directory is renamed. A directory without a readable record is kept for the whole
 //! period. All functions block.
 
 mod janitor;
+mod replaced_paths;
 pub mod secrets;
 #[cfg(test)]
 mod tests;
@@ -245,6 +247,7 @@ fn count_down(claims: &Path) {
         }
     }
 
+    replaced_paths::count_down(claims);
     remove_stale_records(claims);
 }
 

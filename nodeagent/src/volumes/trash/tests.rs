@@ -2,10 +2,13 @@
 
 use std::fs;
 
+use minipod_backup::path_of_handle;
 use minipod_proto::deleted_volumes::KEEP_HOURS;
+use minipod_proto::host_paths::{HostPaths, RESTORE_DIRECTORY};
 use minipod_proto::v1::{EnvFromSource, Pod};
 
 use super::*;
+use crate::volumes::host_restore::{Journal, JournalName, Journals, new_id};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -49,6 +52,42 @@ fn a_volume_expires_after_a_week_of_running_time() {
     let left = Vec::from_iter(paths_in(claims).chain(paths_in(&claims.join(RECORDS))));
     assert_eq!(left.len(), 2, "{left:?}");
     assert!(claims.join("shop_db_u11/live").exists());
+}
+
+#[test]
+fn a_replaced_path_expires_after_a_week_unless_an_undo_needs_it() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let claims = dir.path().canonicalize().expect("a path");
+    let root = claims.join("shop_db_u1");
+    fs::create_dir(&root).expect("a directory");
+    fs::write(root.join("note"), "present").expect("a file");
+
+    let paths = HostPaths { root: root.display().to_string(), entries: vec!["note".to_owned()] };
+    let journal = Journal::plan(&paths, &new_id()).expect("planned");
+    let staging = journal.make_staging(&root).expect("made");
+    fs::write(path_of_handle(&staging).join("note"), "restored").expect("a file");
+    let journals = Journals::of(&claims, "u1");
+    journals.write(JournalName::Epoch(0), &journal).expect("written");
+    let done = journals.finish(0).expect("finished").expect("a journal");
+
+    let replaced = Path::new(&done.kept_in()[0]).join("note");
+    let renamed = root.join(RESTORE_DIRECTORY).join("replaced-by-the-user");
+    fs::create_dir(&renamed).expect("a directory");
+    for _hour in 0..KEEP_HOURS {
+        count_down(&claims);
+    }
+    assert!(replaced.exists());
+
+    let undo = done.reversed(&new_id()).expect("planned");
+    journals.write_undo(0, &undo).expect("written");
+    count_down(&claims);
+    assert!(replaced.exists());
+
+    journals.write(JournalName::Epoch(0), &done).expect("written");
+    count_down(&claims);
+    assert!(!replaced.exists() && journals.write_undo(0, &undo).is_err());
+    assert_eq!(Vec::from_iter(paths_in(&root.join(RESTORE_DIRECTORY))), [renamed]);
+    assert_eq!(fs::read_to_string(root.join("note")).expect("read"), "restored");
 }
 
 #[test]

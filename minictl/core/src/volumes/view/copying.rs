@@ -18,9 +18,12 @@ pub struct Speed {
 
 /// A progress line such as `1.0GiB of 4.0GiB (25%), about 30s left`.
 pub fn line(done_bytes: u64, total_bytes: u64, speed: Speed) -> String {
-    // The data may grow during the copy.
-    let total_bytes = total_bytes.max(done_bytes);
-    let percent = (u128::from(done_bytes) * 100).checked_div(total_bytes.into()).unwrap_or(0);
+    // A total that is unknown, or that the data has outgrown, only follows the bytes done.
+    if done_bytes >= total_bytes {
+        return format!("{} so far", text::size(done_bytes));
+    }
+
+    let percent = u128::from(done_bytes) * 100 / u128::from(total_bytes);
     let line = format!("{} of {} ({percent}%)", text::size(done_bytes), text::size(total_bytes));
     let left_ms = (u128::from(total_bytes - done_bytes) * speed.time.as_millis()).checked_div(speed.bytes.into());
     match left_ms.and_then(|ms| i64::try_from(ms.div_ceil(1_000)).ok()) {
@@ -39,8 +42,9 @@ mod tests {
             (100, 400, 100, 10_000, "100B of 400B (25%), about 30s left"),
             (100, 400, 0, 10_000, "100B of 400B (25%)"),
             (100, 400, 100, 10, "100B of 400B (25%)"),
-            (500, 400, 500, 10_000, "500B of 500B (100%)"),
-            (0, 0, 0, 0, "0B of 0B (0%)"),
+            (500, 400, 500, 10_000, "500B so far"),
+            (500, 500, 500, 10_000, "500B so far"),
+            (0, 0, 0, 0, "0B so far"),
         ] {
             assert_eq!(line(done, total, Speed { bytes, time: Duration::from_millis(ms) }), want);
         }
