@@ -247,6 +247,59 @@ async fn a_built_image_is_pinned_and_loaded_only_if_the_cluster_lacks_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_image_that_its_registry_has_is_not_built() {
+    let fake = fake().await;
+    let dir = project("name: shop\nservices: {web: {build: ., image: app}}");
+    fails_with(&compose(&fake, &dir, "up --engine none").await, "needs docker or podman");
+
+    fake.put_image_tag("app", "sha256:17");
+    fails_with(&compose(&fake, &dir, "up --engine none --build").await, "needs docker or podman");
+    let (pulled, ()) = tokio::join!(compose(&fake, &dir, "up --engine none"), make_ready(&fake, "web", 1));
+    assert!(pulled.code == Some(0) && pulled.stderr.contains("gets app from its registry"), "{}", pulled.stderr);
+    assert_eq!(deployment(&fake, "web")["spec"]["template"]["spec"]["containers"][0]["image"], "app");
+
+    let again = compose(&fake, &dir, "up --engine none").await;
+    assert!(again.code == Some(0) && !again.stderr.contains("from its registry"), "{}", again.stderr);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_files_of_an_inactive_profile_can_be_recovered() {
+    let fake = fake().await;
+    let mounts = "['./tool.conf:/a', './rules:/b:ro', './rows:/c', './rows:/d:ro']";
+    let tool = format!("{{image: tool, profiles: [tools], env_file: tool.env, secrets: [key], volumes: {mounts}}}");
+    let dir =
+        project(&format!("name: shop\nservices: {{db: {{image: db}}, tool: {tool}}}\nsecrets: {{key: {{file: key}}}}"));
+    let files = [
+        ("tool.conf", Some(0o644)),
+        ("rules/one", Some(0o644)),
+        ("tool.env", Some(0o600)),
+        ("key", Some(0o600)),
+        ("rows/1", None),
+    ];
+
+    for (name, _) in files {
+        let path = dir.path().join(name);
+        std::fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
+        std::fs::write(&path, "A=1\n").expect("a file");
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).expect("a mode");
+    }
+    start_db(&fake, &dir).await;
+
+    for (name, _) in files {
+        std::fs::remove_file(dir.path().join(name)).expect("removed");
+    }
+    ok(&compose(&fake, &dir, "data recover").await);
+    for (name, mode) in files {
+        let found = dir.path().join(name).metadata().ok();
+        assert_eq!(
+            found.map(|found| (found.permissions().mode() & 0o777, found.len())),
+            mode.map(|mode| (mode, 4)),
+            "{name}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn config_needs_no_cluster_and_apply_points_to_up() {
     let dir = project(SHOP);
     let run = |words: &[&str]| ran(command("no server", words).current_dir(&dir).output().expect("minictl starts"));

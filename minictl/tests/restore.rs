@@ -8,7 +8,7 @@ use minipod_client::{Client, Options, Query};
 use minipod_proto::data_kinds::{BackupPlan, Phase, Progress, VolumeMove, VolumeRestore};
 use minipod_proto::sidecars::{Attach, Sidecar};
 use minipod_proto::v1::{
-    BackupObject, BackupSummary, Object, OwnerReference, PersistentVolumeClaim, Time, backup_summary,
+    BackupObject, BackupSummary, Object, OwnerReference, PersistentVolumeClaim, Secret, Time, backup_summary,
 };
 use minipod_proto::{Kind, Resource, claims, guarded_rollouts, manifest, volume_data};
 use serde_json::json;
@@ -315,4 +315,44 @@ async fn a_restore_says_what_the_api_server_has_set_aside() {
     let (ran, _) = restore(&fake, "third").await;
     assert!(ran.stderr.contains("warning: backup third: resourcequota/old is left out"), "{}", ran.stderr);
     assert!(fake.stored(Kind::ConfigMap, "default/settings").is_some());
+}
+
+/// The Secret in which `compose up` has saved a Compose file that this machine lacks.
+fn saved_project_files() -> Object {
+    let index = json!({
+        "project": "default",
+        "directory": "/absent",
+        "composeFiles": ["/absent/compose.yaml"],
+        "envFiles": [],
+        "profiles": [],
+        "files": [],
+    });
+
+    let mut secret = Secret::try_from(object(Kind::Secret, "minipod.compose-files", "type: Opaque")).unwrap();
+    secret.data.insert("index".into(), index.to_string().into_bytes().into());
+    secret.into()
+}
+
+#[tokio::test]
+async fn the_files_of_a_project_do_not_wait_for_its_pods() {
+    let template = "template: {metadata: {labels: {app: a}}, spec: {containers: [{name: a, image: a}]}}";
+    let spec = format!("spec: {{replicas: 1, selector: {{matchLabels: {{app: a}}}}, {template}}}");
+    let fake = cluster(&[("db", ""), ("log", ""), ("web", "")], &[object(Kind::Deployment, "app", &spec)]).await;
+    fake.put(saved_project_files());
+
+    let (ran, _) = restore(&fake, "first --timeout 1s").await;
+
+    let (before, _) = ran.stderr.split_once("waiting until the pods are ready").expect(&ran.stderr);
+    assert!(before.contains("lacks files of project default"), "{}", ran.stderr);
+}
+
+#[tokio::test]
+async fn a_path_that_no_volume_has_leads_to_the_saved_files_of_a_project() {
+    let fake = cluster(&[], &[]).await;
+    let advice = "minictl compose -p default data recover";
+    assert!(!restore(&fake, "latest --path ./.env").await.0.stderr.contains(advice));
+
+    fake.put(saved_project_files());
+    let (ran, _) = restore(&fake, "latest --path ./.env").await;
+    assert!(ran.code != Some(0) && ran.stderr.contains(advice), "{}", ran.stderr);
 }

@@ -239,6 +239,12 @@ fn position_of(groups: &[ServiceGroup], workload: &str) -> Option<usize> {
     groups.iter().position(|group| group.workload.meta().name == workload)
 }
 
+/// The Deployment or Job in which a plan runs a service.
+pub fn planned_workload<'a>(plan: &'a ComposePlan, service: &PlannedService) -> Option<&'a Object> {
+    let mut objects = plan.objects.iter().map(|planned| &planned.object);
+    objects.find(|object| is_workload(object) && object.meta().name == service.workload)
+}
+
 pub fn is_workload(object: &Object) -> bool {
     matches!(object.kind_of(), Some(Kind::Deployment | Kind::Job))
 }

@@ -10,20 +10,25 @@ use minictl_core::connection::Connection;
 use minictl_core::console::{print_note, print_progress, print_warning};
 use minictl_core::error::CliError;
 use minictl_core::view::text;
+use minipod_api_types::image_pins::ImagePin;
 use minipod_client::{ClientError, Query};
 use minipod_cluster_images::ClusterImage;
 use minipod_component_base::version;
 use minipod_compose::{ComposePlan, PinnedImages, PlannedService};
 use minipod_compose_file::ComposeProject;
 use minipod_proto::image_declarations::ImageDeclarations;
-use minipod_proto::v1::{Node, Object};
+use minipod_proto::v1::{Node, Object, ResolveTagRequest};
 use minipod_proto::{Kind, Resource, images, templates};
 
 use super::build_order;
-use super::changes::{is_workload, job_pins};
+use super::changes::{job_pins, planned_workload};
 use super::context::UpContext;
 use super::docker_versions::AdoptedVersions;
 use super::engine::{BuildCall, EngineImage, ImageEngine};
+use super::pins::{ProjectPins, PullPolicy};
+
+/// How the names of images begin that no registry has: minipod's own, and podman's.
+const LOCAL_PREFIXES: [&str; 2] = ["minipod.local/", "localhost/"];
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct ImageArgs {
@@ -62,6 +67,8 @@ pub struct ImageOriginInputs {
     pub must_pull: bool,
     /// `pull_policy: never`.
     pub must_not_pull: bool,
+    /// Whether the name could be that of a registry's image, and no deployed service runs a build of it.
+    pub may_be_published: bool,
     pub has_engine: bool,
     pub local: Option<EngineImage>,
     /// The architectures of the nodes that may run the service. Empty if they are not known.
@@ -86,14 +93,27 @@ pub enum ImageOrigin {
 }
 
 impl ImageOriginInputs {
-    pub fn origin(self) -> ImageOrigin {
+    /// Whether a registry's image of this name saves the build, as in Docker Compose. A project that has built the image
+    /// before keeps building it.
+    pub fn prefers_registry(&self) -> bool {
+        let is_built = self.loaded.is_some() || self.local.as_ref().is_some_and(|local| !local.is_in_registry);
+
+        self.needs_build() && self.may_be_published && !(is_built || self.must_build || self.must_not_pull)
+    }
+
+    fn needs_build(&self) -> bool {
         // Without an engine or permission to load, the version from the last `up` is good enough.
         let is_missing = self.loaded.is_none() || (self.has_engine && self.may_load);
         let fits = |local: &EngineImage| {
             other_architectures(local, &self.architectures).len() < self.architectures.len().max(1)
         };
         let is_usable = self.may_load && self.local.as_ref().is_some_and(fits);
-        let needs_build = self.has_build && !self.must_not_build && (self.must_build || (is_missing && !is_usable));
+
+        self.has_build && !self.must_not_build && (self.must_build || (is_missing && !is_usable))
+    }
+
+    pub fn origin(self) -> ImageOrigin {
+        let needs_build = self.needs_build();
 
         match self.local {
             _ if needs_build && !self.may_load => ImageOrigin::LacksRight,
@@ -139,6 +159,7 @@ pub async fn prepare(
     context: &UpContext<'_>,
     options: &ImageArgs,
     adopted: &AdoptedVersions,
+    known: &ProjectPins<'_>,
 ) -> Result<PreparedImages, CliError> {
     let UpContext { connection, project, outline: plan, choice, stored, is_dry_run, .. } = *context;
 
@@ -175,12 +196,17 @@ pub async fn prepare(
             has_build: service.build.is_some(),
             must_pull: policy == Some("always") && of_docker.is_none(),
             must_not_pull: policy == Some("never"),
+            may_be_published: may_be_published(&service.image, stored),
             has_engine: prepared.engine.is_some(),
             local: local.clone(),
             architectures: architectures.clone(),
             may_load,
             loaded,
         };
+        if facts.prefers_registry() && comes_from_registry(context, service, known).await? {
+            continue;
+        }
+
         let name = &service.name;
         let hint = "push the image to a registry, name it in `image`, and add --no-build";
         match facts.origin() {
@@ -227,6 +253,50 @@ pub async fn prepare(
 
     prepared.find_loaded(connection).await;
     Ok(prepared)
+}
+
+fn may_be_published(image: &str, stored: &[Object]) -> bool {
+    !LOCAL_PREFIXES.iter().any(|prefix| image.starts_with(prefix)) && stored_reference(image, stored).is_none()
+}
+
+/// Whether a service with `build` gets its image from a registry. One that has done so before does not depend on an
+/// answer, or an outage of the registry would replace its version with a build.
+async fn comes_from_registry(
+    context: &UpContext<'_>,
+    service: &PlannedService,
+    known: &ProjectPins<'_>,
+) -> Result<bool, CliError> {
+    let Some(workload) = planned_workload(context.outline, service) else { return Ok(false) };
+    let image = &service.image;
+    if known.is_deployed(workload, image) || known.has_version(workload, image) {
+        return Ok(true);
+    }
+
+    match resolve_tag(context.connection, workload, image, PullPolicy::Always).await {
+        Ok(_) => {
+            print_note!("{} gets {} from its registry; to build it, add --build", service.name, text::line(image));
+            Ok(true)
+        }
+        Err(ClientError::Refused { .. } | ClientError::Denied { .. }) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Has a node on which the workload may run find the content behind a tag.
+pub async fn resolve_tag(
+    connection: &Connection,
+    workload: &Object,
+    image: &str,
+    policy: PullPolicy,
+) -> Result<ImagePin, ClientError> {
+    let request = ResolveTagRequest {
+        namespace: workload.meta().namespace.clone(),
+        image: image.to_owned(),
+        pull_policy: if policy == PullPolicy::Never { "Never" } else { "Always" }.to_owned(),
+        node_selector: templates::pod_of(workload).unwrap_or_default().spec().node_selector.clone(),
+    };
+
+    connection.client.resolve_image_tag(&request).await
 }
 
 /// `compose build`: builds the images of these services in the local engine. With a connection, it builds for the
@@ -364,8 +434,7 @@ fn stored_reference(name: &str, stored: &[Object]) -> Option<String> {
 
 /// The architectures of the nodes that match a service's node selector.
 pub fn architectures_for(service: &PlannedService, plan: &ComposePlan, nodes: &[Node]) -> BTreeSet<String> {
-    let mut objects = plan.objects.iter().map(|planned| &planned.object);
-    let workload = objects.find(|object| is_workload(object) && object.meta().name == service.workload);
+    let workload = planned_workload(plan, service);
     let selector = workload.and_then(templates::pod_of).map(|pod| pod.spec().node_selector.clone()).unwrap_or_default();
     let is_allowed = |node: &&Node| selector.iter().all(|(key, value)| node.meta().labels.get(key) == Some(value));
     let infos = nodes.iter().filter(is_allowed).filter_map(|node| node.status().node_info.as_ref());

@@ -148,7 +148,7 @@ impl<'a> ProjectPins<'a> {
     }
 
     /// Whether the stored workload already has this reference.
-    fn is_deployed(&self, planned: &Object, image: &str) -> bool {
+    pub fn is_deployed(&self, planned: &Object, image: &str) -> bool {
         find_by_kind_and_name(self.stored, planned).is_some_and(|stored| tags_of(stored).contains_key(image))
     }
 

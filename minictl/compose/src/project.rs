@@ -130,6 +130,23 @@ pub fn load_with_files(options: &ComposeOptions) -> Result<(ComposeProject, BTre
     Ok((project, inputs.files.into_inner()))
 }
 
+/// Reads as much as it can of a project with all its profiles, unless none is inactive. Adds to the files that
+/// [`load_with_files`] has `read`.
+pub fn load_all_profiles(
+    project: &ComposeProject,
+    options: &ComposeOptions,
+    read: BTreeMap<PathBuf, Vec<u8>>,
+) -> (Option<ComposeProject>, BTreeMap<PathBuf, Vec<u8>>) {
+    if project.inactive_services.is_empty() {
+        return (None, read);
+    }
+
+    let inputs = CachedInputs { files: RefCell::new(read) };
+    let options = ComposeOptions { profiles: vec!["*".to_owned()], ..options.clone() };
+    let loaded = minipod_compose_file::load_partial_project(&options, &inputs);
+    (loaded.ok().map(|(whole, _)| whole), inputs.files.into_inner())
+}
+
 /// Reads a project, and translates it into its [`outline`].
 pub fn read(options: &ComposeOptions) -> Result<(ComposeProject, ComposePlan), CliError> {
     let project = load(options)?;

@@ -14,8 +14,7 @@ use minipod_api_types::image_updates::SCHEDULE;
 use minipod_client::ClientError;
 use minipod_compose::ComposePlan;
 use minipod_compose_file::ComposeOptions;
-use minipod_proto::templates;
-use minipod_proto::v1::{Object, ResolveTagRequest};
+use minipod_proto::v1::Object;
 
 use super::changes::{ServiceSelection, is_workload};
 use super::pins::{ProjectPins, PullPolicy, SavedPins, WorkloadPins, differs};
@@ -170,15 +169,9 @@ impl TagResolver<'_> {
             return Ok(pin.clone());
         }
 
-        let request = ResolveTagRequest {
-            namespace: workload.meta().namespace.clone(),
-            image: image.to_owned(),
-            pull_policy: if policy == PullPolicy::Never { "Never" } else { "Always" }.to_owned(),
-            node_selector: templates::pod_of(workload).unwrap_or_default().spec().node_selector.clone(),
-        };
-        let pin = self.connection.client.resolve_image_tag(&request).await?;
+        let pin = images::resolve_tag(self.connection, workload, image, policy).await?;
 
-        self.resolved.insert(request.image, pin.clone());
+        self.resolved.insert(image.to_owned(), pin.clone());
         Ok(pin)
     }
 

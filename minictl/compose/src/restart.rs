@@ -7,15 +7,12 @@ use minictl_core::connection::Connection;
 use minictl_core::error::{CliError, if_found};
 use minictl_core::rollouts;
 use minipod_api_types::revision_choice::has_same_content;
-use minipod_api_types::revision_record::RevisionRecord;
+use minipod_api_types::revision_record::{self, RevisionRecord};
 use minipod_proto::guarded_rollouts::{GuardSettings, GuardVerdict};
 use minipod_proto::in_place::{RESTART_PREFIX, RETRIED_AT};
 use minipod_proto::v1::{MicroTime, Object, Time};
 use minipod_proto::{Kind, templates};
 use serde_json::{Value as Json, json};
-
-/// The annotation of a ReplicaSet that was rolled out more than once.
-const REVISION_HISTORY: &str = "deployment.kubernetes.io/revision-history";
 
 /// Whether an undo has brought back other content than that of the `present` ConfigMaps and Secrets. Unlike a template,
 /// applying them again does not override it.
@@ -27,7 +24,7 @@ pub async fn runs_earlier_content(
 ) -> Result<bool, CliError> {
     let Some(verdict) = GuardVerdict::of(workload.meta())? else { return Ok(false) };
     let running = sets.iter().find(|set| set.meta().name == verdict.set);
-    let Some(set) = running.filter(|set| set.meta().annotations.contains_key(REVISION_HISTORY)) else {
+    let Some(set) = running.filter(|set| set.meta().annotations.contains_key(revision_record::HISTORY)) else {
         return Ok(false);
     };
 

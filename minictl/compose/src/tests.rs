@@ -432,6 +432,13 @@ fn each_image_has_one_origin() {
         ("loaded --no-build", "Registry"),
         ("engine admin build local arm64", "Build"),
         ("engine admin build local amd64 arm64", "Engine"),
+        ("engine admin build published", "Pull or Build"),
+        ("admin build published", "Pull or LacksEngine"),
+        ("engine admin build published --build", "Build"),
+        ("engine admin build published never", "Build"),
+        ("engine admin build published loaded", "Build"),
+        ("engine admin build published local arm64", "Build"),
+        ("engine admin build published local pulled", "Engine"),
     ] {
         let has = |word| facts.split(' ').any(|fact| fact == word);
         let local = EngineImage {
@@ -441,7 +448,8 @@ fn each_image_has_one_origin() {
             architecture: Some("amd64".to_owned()),
             declared: Default::default(),
         };
-        let origin: ImageOrigin = ImageOriginInputs {
+        let inputs = ImageOriginInputs {
+            may_be_published: has("published"),
             must_not_build: has("--no-build"),
             must_not_pull: has("never"),
             architectures: ["amd64", "arm64"].into_iter().filter(|name| has(*name)).map(str::to_owned).collect(),
@@ -452,9 +460,10 @@ fn each_image_has_one_origin() {
             local: has("local").then_some(local),
             may_load: has("admin"),
             loaded: has("loaded").then(String::new),
-        }
-        .origin();
-        assert!(format!("{origin:?}").starts_with(expected), "{facts}: {origin:?}");
+        };
+        let first = if inputs.prefers_registry() { "Pull or " } else { "" };
+        let origin: ImageOrigin = inputs.origin();
+        assert!(format!("{first}{origin:?}").starts_with(expected), "{facts}: {first}{origin:?}");
     }
 }
 

@@ -21,10 +21,11 @@ use crate::repository;
 
 impl RestoreRun<'_> {
     /// Restores the cluster's data and prints a table of all PVCs. Returns the names of the backups used. `were_ready`
-    /// is only set for `backup recover`; see [`WatchedApps::Cluster`].
+    /// is only set for `backup recover`; see [`WatchedApps::Cluster`]. `write_files` is as in [`Self::namespace`].
     pub async fn cluster(
         &self,
         were_ready: Option<&BTreeSet<String>>,
+        write_files: impl AsyncFnOnce(&mut FailureCounter),
         failures: &mut FailureCounter,
     ) -> Result<BTreeSet<String>, CliError> {
         let of_cluster = self.backups("").await?;
@@ -72,6 +73,7 @@ impl RestoreRun<'_> {
         }
 
         self.fill(&fills, failures).await;
+        write_files(failures).await;
         startup::check(self, &WatchedApps::Cluster { claims: filled, were_ready }, failures).await?;
         let shown = self.print_table(&lists, &missing, &earlier, failures).await?;
         Ok(volume_data::backups(&fills).filter(|name| shown.contains(name)).collect())

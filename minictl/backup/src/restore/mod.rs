@@ -10,6 +10,7 @@
 //! | `sanitize.rs`, `objects.rs`, `plans.rs` | create the other objects |
 //! | `deployments.rs`, `revisions.rs` | choose the revisions of Deployments and of Sidecars |
 //! | `images.rs` | restores the cluster's loaded images |
+//! | `held_updates.rs` | undoes the failed automatic update that the backup preceded |
 //! | `kept_images.rs` | warns about existing Deployments whose images do not match the restored data |
 //! | `test_restore/` | isolates a restore into another namespace from the original |
 //! | `workloads.rs`, `startup.rs` | check that the applications run again |
@@ -18,6 +19,7 @@ mod choice;
 mod claims;
 mod cluster;
 mod deployments;
+mod held_updates;
 mod images;
 mod kept_images;
 mod namespace;
@@ -180,20 +182,20 @@ pub async fn run(
         return run.part(target, &chosen, path).await;
     }
 
-    let mut failures = FailureCounter::default();
-    let backups = match (options.repository.cluster, chosen.is_empty()) {
-        (true, _) => run.cluster(None, &mut failures).await?,
-        (false, true) => run.namespace(target, &mut failures).await?,
-        (false, false) => run.chosen_claims(target, &chosen, options.into.as_deref(), &mut failures).await?,
-    };
-
-    if options.repository.cluster {
-        for namespace in run.saved_namespaces().await {
+    let write_files = async |failures: &mut FailureCounter| {
+        let namespaces =
+            if options.repository.cluster { run.saved_namespaces().await } else { vec![target.to_owned()] };
+        for namespace in namespaces {
             failures.count(recover_files(connection, &namespace).await);
         }
-    } else if chosen.is_empty() {
-        failures.count(recover_files(connection, target).await);
-    }
+    };
+
+    let mut failures = FailureCounter::default();
+    let backups = match (options.repository.cluster, chosen.is_empty()) {
+        (true, _) => run.cluster(None, write_files, &mut failures).await?,
+        (false, true) => run.namespace(target, write_files, &mut failures).await?,
+        (false, false) => run.chosen_claims(target, &chosen, options.into.as_deref(), &mut failures).await?,
+    };
 
     failures.result()?;
     match Vec::from_iter(backups).as_slice() {

@@ -22,8 +22,14 @@ use crate::repository::{self, LATEST};
 
 impl RestoreRun<'_> {
     /// The PVCs come first, so that no StatefulSet creates them empty. The data comes after the workloads, so that the
-    /// API server can choose nodes that fit their pods.
-    pub async fn namespace(&self, target: &str, failures: &mut FailureCounter) -> Result<BTreeSet<String>, CliError> {
+    /// API server can choose nodes that fit their pods. `write_files` runs before the wait for the pods, because their
+    /// repair may need the project's files.
+    pub async fn namespace(
+        &self,
+        target: &str,
+        write_files: impl AsyncFnOnce(&mut FailureCounter),
+        failures: &mut FailureCounter,
+    ) -> Result<BTreeSet<String>, CliError> {
         let connection = self.connection;
         let from = connection.namespace.as_str();
         let all = self.backups(from).await?;
@@ -90,6 +96,8 @@ impl RestoreRun<'_> {
         for quota in &quotas {
             failures.count(self.create_unless_empty(&mut catalog, quota, &prepared.missing).await);
         }
+
+        write_files(failures).await;
         startup::check(self, &apps, failures).await?;
         Ok(volume_data::backups(&prepared.fills).chain([base.name.clone()]).collect())
     }

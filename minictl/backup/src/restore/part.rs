@@ -6,7 +6,7 @@ use minictl_core::console::{print_escaped, print_note, print_warning};
 use minictl_core::error::CliError;
 use minictl_core::view::text;
 use minictl_core::volumes::operations;
-use minipod_compose::data_layout::normalized;
+use minipod_compose::data_layout::{SAVED_FILES_SECRET, normalized};
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::{RestoreSpec, RestoredClaim};
 use minipod_proto::v1::{BackupSummary, Time};
@@ -28,7 +28,11 @@ impl RestoreRun<'_> {
             [claim] => (*claim, path.strip_prefix(".").unwrap_or(path).components().collect()),
             [] => {
                 let path = normalized(&std::path::absolute(path).map_err(CliError::file("find", path))?);
-                (claim_with(named.map_or(&all[..], std::slice::from_ref), &path)?, path)
+                let backups = named.map_or(&all[..], std::slice::from_ref);
+                match claim_with(backups, &path) {
+                    Some(claim) => (claim, path),
+                    None => return Err(self.no_such_host_path(backups, &path).await),
+                }
             }
             _ => return Err(CliError::usage("--path is in one PVC, but --claim names several", "name one")),
         };
@@ -70,23 +74,34 @@ impl RestoreRun<'_> {
         }
         failures.result()
     }
+
+    async fn no_such_host_path(&self, backups: &[BackupSummary], path: &Path) -> CliError {
+        let namespace = &self.connection.namespace;
+        let newest = backups.last().into_iter().flat_map(|backup| &backup.claims);
+        let choices = newest.map(|copy| match &copy.host_paths[..] {
+            [] => format!("--claim {} with a path inside it", copy.name),
+            paths => paths.join(", "),
+        });
+        let mut hint = match Vec::from_iter(choices).join(", ") {
+            none if none.is_empty() => "check --namespace; see: minictl backup list".to_owned(),
+            choices => format!("name one of these, or a path below it: {}", text::line(&choices)),
+        };
+
+        let secret = operations::named(namespace, SAVED_FILES_SECRET);
+        if let Ok(Some(_)) = operations::find(self.connection, Kind::Secret, &secret).await {
+            hint = format!(
+                "the Compose files, .env and copied configuration are saved with the project. For those of its last \
+                 `up`, move yours aside and run: minictl compose -p {namespace} data recover. For data, {hint}"
+            );
+        }
+        CliError::failed(format!("--path {}: the backup has no such host path", path.display()), hint)
+    }
 }
 
 /// The PVC that has a host path in the newest of these backups.
-fn claim_with<'a>(backups: &'a [BackupSummary], path: &Path) -> Result<&'a str, CliError> {
+fn claim_with<'a>(backups: &'a [BackupSummary], path: &Path) -> Option<&'a str> {
     let mut copies = backups.iter().rev().flat_map(|backup| &backup.claims);
-    if let Some(copy) = copies.find(|copy| copy.host_paths.iter().any(|saved| path.starts_with(saved))) {
-        return Ok(&copy.name);
-    }
+    let copy = copies.find(|copy| copy.host_paths.iter().any(|saved| path.starts_with(saved)))?;
 
-    let newest = backups.last().into_iter().flat_map(|backup| &backup.claims);
-    let choices = newest.map(|copy| match &copy.host_paths[..] {
-        [] => format!("--claim {} with a path inside it", copy.name),
-        paths => paths.join(", "),
-    });
-    let hint = match Vec::from_iter(choices).join(", ") {
-        none if none.is_empty() => "check --namespace; see: minictl backup list".to_owned(),
-        choices => format!("name one of these, or a path below it: {}", text::line(&choices)),
-    };
-    Err(CliError::failed(format!("--path {}: the backup has no such host path", path.display()), hint))
+    Some(&copy.name)
 }

@@ -9,12 +9,14 @@
 //! | `report` | what `up` says about the places |
 //! | `command`, `switch` | `minictl compose data`, and its commands that move data |
 //! | `saved_files` | the Secret with the Compose files and `.env` |
+//! | `profile_files` | which files of inactive profiles that Secret has too |
 //! | `recover`, `recovery_plan` | the command that writes lost files from their copies, and where it may write |
 //! | `after_restore` | does the same for a restored backup |
 //! | `snapshots` | what the real files have contained at earlier runs |
 
 mod after_restore;
 mod command;
+mod profile_files;
 mod recover;
 mod recovery_plan;
 mod report;
@@ -109,7 +111,7 @@ impl ProjectData {
     /// The writes of [`Self::store`] that concern the user's files.
     pub fn describe(&self) -> Vec<String> {
         let mut steps = Vec::new();
-        for path in self.layout.missing_directories.keys() {
+        for path in &self.layout.missing_directories {
             steps.push(format!("create the empty directory {}", path.display()));
         }
         for upload in &self.layout.uploads {
@@ -144,11 +146,8 @@ impl ProjectData {
         let connection = &context.connection.in_namespace(context.namespace);
         let mut store = self.store.clone();
 
-        for (path, has_existed) in &self.layout.missing_directories {
+        for path in &self.layout.missing_directories {
             create_directory(path).map_err(CliError::file("create the mounted directory", path))?;
-            if *has_existed {
-                print_warning!("{} is gone, so its services get an empty directory, as under Docker", path.display());
-            }
         }
 
         // After an interruption, the next `up` must know that a new PVC is not filled yet.

@@ -26,7 +26,7 @@ impl CopiedFile {
     /// Only its owner may read a file of variables, because its new parent directories may be more open than the old.
     fn at(path: PathBuf, saved: &SavedFile) -> CopiedFile {
         let is_yaml = path.extension().is_some_and(|extension| extension == "yaml" || extension == "yml");
-        let mode = saved.mode & if is_yaml { 0o777 } else { 0o700 };
+        let mode = saved.mode & if is_yaml || saved.is_mounted { 0o777 } else { 0o700 };
 
         CopiedFile { path, content: saved.content.clone(), mode, owner: Some(saved.owner) }
     }
@@ -148,6 +148,7 @@ mod tests {
             path: path.into(),
             mode: 0o4644,
             owner,
+            is_mounted: false,
             content: text.as_bytes().to_vec(),
         });
 

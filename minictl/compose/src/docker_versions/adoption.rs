@@ -17,7 +17,7 @@ use minipod_proto::v1::{ImageConfigRequest, Object, ResolveTagRequest, ResolvedT
 use minipod_proto::{images, templates};
 use sha2::{Digest, Sha256};
 
-use super::super::changes::is_workload;
+use super::super::changes::{is_workload, planned_workload};
 use super::super::context::UpContext;
 use super::super::engine::{EngineImage, EngineVersion, ImageEngine};
 use super::super::images::{ImageArgs, loaded_version, pull_policy};
@@ -58,7 +58,7 @@ pub async fn adopt(
             Some(_) => args.rebuilds() || policy == Some("build"),
             None => pull.map_or(policy == Some("always"), |flag| flag == PullPolicy::Always) || policy == Some("never"),
         };
-        let Some(workload) = workload_of(context, service) else { continue };
+        let Some(workload) = planned_workload(context.outline, service) else { continue };
         if is_renewed || known.has_version(workload, &service.image) {
             continue;
         }
@@ -86,11 +86,6 @@ pub async fn adopt(
     Ok(adopted)
 }
 
-fn workload_of<'a>(context: &UpContext<'a>, service: &PlannedService) -> Option<&'a Object> {
-    let mut objects = context.outline.objects.iter().map(|planned| &planned.object);
-    objects.find(|object| is_workload(object) && object.meta().name == service.workload)
-}
-
 /// The name under which a project keeps a version of `image` that its registry has lost.
 fn private_name(namespace: &str, image: &str) -> String {
     let hash = hex::encode(Sha256::digest(images::key(image)));
@@ -104,8 +99,9 @@ async fn loaded_earlier(
     known: &ProjectPins<'_>,
 ) -> Result<Option<String>, CliError> {
     let users = context.outline.services.iter().filter(|other| other.image == service.image);
-    let is_pulled =
-        users.filter_map(|user| workload_of(context, user)).any(|workload| known.has_version(workload, &service.image));
+    let is_pulled = users
+        .filter_map(|user| planned_workload(context.outline, user))
+        .any(|workload| known.has_version(workload, &service.image));
 
     // Without any object, the project has no data either, and the image is that of a deleted namesake.
     if is_pulled || service.build.is_some() || context.stored.is_empty() {

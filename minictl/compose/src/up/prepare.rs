@@ -88,7 +88,7 @@ impl<'a> PreparedProject<'a> {
         let mut known_pins = saved_pins::read(connection, namespace, stored).await?;
         let adopted =
             Box::pin(docker_versions::adopt(context, settings.images, settings.pull, &mut known_pins)).await?;
-        let images = images::prepare(context, settings.images, &adopted).await?;
+        let images = images::prepare(context, settings.images, &adopted, &known_pins).await?;
         let expected_images = images.provisional();
         let mut draft = planner::translate(context, &mut facts, &expected_images)?;
 

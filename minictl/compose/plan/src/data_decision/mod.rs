@@ -119,6 +119,19 @@ pub struct MountedPath {
     pub source: PathBuf,
     /// The path in the container.
     pub target: String,
+    /// What the service does with it.
+    pub usage: PathUsage,
+}
+
+/// What a service does with a [`MountedPath`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PathUsage {
+    /// It may write there.
+    Written,
+    /// A mount with `ro`, or an entry of `configs`.
+    Read,
+    /// An entry of `secrets`.
+    Secret,
 }
 
 /// The bind mounts of the active services, and their `configs` and `secrets` that come from files.
@@ -130,16 +143,22 @@ pub fn mounted_paths(project: &ComposeProject) -> Vec<MountedPath> {
             service: mount.service.to_owned(),
             source: mount.path.absolute,
             target: mount.target,
+            usage: if mount.is_read_only { PathUsage::Read } else { PathUsage::Written },
         });
     }
 
     for (name, service) in &project.services {
-        let configs = service.configs.iter().map(|mount| (&mount.value, &project.configs));
-        let secrets = service.secrets.iter().map(|mount| (&mount.value, &project.secrets));
+        let configs = service.configs.iter().map(|mount| (&mount.value, &project.configs, PathUsage::Read));
+        let secrets = service.secrets.iter().map(|mount| (&mount.value, &project.secrets, PathUsage::Secret));
 
-        for (mount, declared) in configs.chain(secrets) {
+        for (mount, declared, usage) in configs.chain(secrets) {
             if let Some(ContentSource::File(file)) = declared.get(&mount.source).map(|content| &content.source.value) {
-                paths.push(MountedPath { service: name.clone(), source: file.clone(), target: mount.target.clone() });
+                paths.push(MountedPath {
+                    service: name.clone(),
+                    source: file.clone(),
+                    target: mount.target.clone(),
+                    usage,
+                });
             }
         }
     }

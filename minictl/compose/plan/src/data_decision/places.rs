@@ -56,6 +56,10 @@ pub(super) fn is_file(files: &dyn LocalFiles, path: &Path) -> bool {
     matches!(files.describe(path), Ok(LocalEntry::File { .. }))
 }
 
+fn is_missing(files: &dyn LocalFiles, path: &Path) -> bool {
+    files.describe(path).is_err_and(|error| error.kind() == ErrorKind::NotFound)
+}
+
 pub(super) fn has_only_directories(files: &dyn LocalFiles, path: &Path) -> bool {
     matches!(files.describe(path), Ok(LocalEntry::Directory))
         && files.list(path).is_ok_and(|entries| entries.iter().all(|entry| has_only_directories(files, entry)))
@@ -95,6 +99,8 @@ impl MountPlacer<'_> {
             let is_lost_copy = self.is_lost_copy(mount, &place) || self.is_lost_real_file(mount);
             if is_lost_copy && !is_omitted {
                 diagnostics.refuse(&mount.location, mount.key(), format!("{}: {LOST_COPY}", mount.path.shown()));
+            } else if let Some(refusal) = self.vanished(mount, &place).filter(|_| !is_omitted) {
+                diagnostics.refuse(&mount.location, mount.key(), refusal);
             } else if let Some(obstacle) = self.obstacle(mount, &place) {
                 diagnostics.refuse(&mount.location, mount.key(), obstacle);
             }
@@ -164,12 +170,36 @@ impl MountPlacer<'_> {
             Ok(LocalEntry::Directory) => PathKind::Directory,
             Ok(LocalEntry::File { .. }) => PathKind::File,
             Ok(LocalEntry::Special) => PathKind::Any,
-            Err(error) if error.kind() == ErrorKind::NotFound && (recorded.is_some() || self.may_create(mount)) => {
-                *layout.missing_directories.entry(path.clone()).or_default() |= recorded.is_some();
+            Err(error) if error.kind() == ErrorKind::NotFound && recorded.is_none() && self.may_create(mount) => {
+                layout.missing_directories.insert(path.clone());
                 PathKind::Directory
             }
             Err(_) => recorded.unwrap_or(PathKind::Any),
         })
+    }
+
+    /// The refusal of a missing path where the project has had files, also under another service's name. A database
+    /// would take a new directory for its first start.
+    fn vanished(&self, mount: &WantedMount, place: &MountPlace) -> Option<String> {
+        let MountPlace::Local { path, .. } = place else { return None };
+        if !self.is_at_home() || !is_missing(self.files, path) {
+            return None;
+        }
+
+        let seen =
+            self.earlier.mounts.iter().filter(|recorded| recorded.kind.is_some_and(|kind| kind != PathKind::Any));
+        let mut gone =
+            seen.filter(|recorded| recorded.place.host_path().is_some_and(|old| is_missing(self.files, old)));
+        let former = gone.find(|recorded| recorded.path.overlaps(&mount.path))?;
+
+        let was_file = former.kind == Some(PathKind::File) && former.path.is_same(&mount.path);
+        let command = if was_file { "touch" } else { "mkdir -p" };
+        Some(format!(
+            "{} is gone, and the service would start without its data. Mount its disk, move it back, or restore a \
+             backup. To start empty, first create {} with `{command}`",
+            former.path.shown(),
+            path.display()
+        ))
     }
 
     /// A service that writes to the directory around a path may be about to create it, perhaps as a file.

@@ -9,6 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+pub use minipod_proto::host_paths::PROJECT_PATHS_CLAIM;
 pub(crate) use path_names::joined;
 pub use path_names::{PathNames, PathOrigin, normalized};
 pub use record::{DataRecord, MountPlace, PathKind, ProjectTree, RecordedMount};
@@ -18,8 +19,8 @@ use crate::names::{label_of, mount_name, object_name};
 /// An empty PersistentVolumeClaim (PVC) that pins services with host paths to one node. `minipod_volume_binding`
 /// recognizes it by this name and never moves it to another node.
 pub const NODE_CLAIM: &str = "node-paths";
-/// The PVC that stands for the mounted paths below the project directory on the home node.
-pub const PROJECT_PATHS_CLAIM: &str = "project-paths";
+/// The Secret in which `up` saves the Compose files and `.env`.
+pub const SAVED_FILES_SECRET: &str = "minipod.compose-files";
 /// The PVC that holds the uploaded files of a project. Further ones have a suffix.
 pub const TREE_CLAIM: &str = "project-files";
 /// The path of the project directory in that PVC.
@@ -60,8 +61,8 @@ pub struct DataLayout {
     pub record: DataRecord,
     /// What to upload before pods start.
     pub uploads: Vec<TreeUpload>,
-    /// The directories of this machine to create before pods start, each with whether it existed at an earlier `up`.
-    pub missing_directories: BTreeMap<PathBuf, bool>,
+    /// The directories of this machine to create before pods start. No earlier `up` has seen them.
+    pub missing_directories: BTreeSet<PathBuf>,
     /// The host paths outside the project directory that backups include.
     pub backed_up: Vec<BackedUpPath>,
     /// The PVCs of the project's own named volumes, by key.

@@ -2,7 +2,7 @@
 
 mod real_files;
 
-use std::{collections::BTreeMap, path::Path};
+use std::path::{Path, PathBuf};
 
 use minipod_compose_file::{ComposeOptions, ComposeProblems, ComposeProject, InputsInMemory, load_project};
 use minipod_proto::{
@@ -33,6 +33,8 @@ struct World {
     situation: DataSituation,
     project: ComposeProject,
     files: InputsInMemory,
+    /// The directories that `up` has created.
+    created: Vec<PathBuf>,
     layout: DataLayout,
     snapshots: SnapshotFacts,
     plan: ComposePlan,
@@ -51,6 +53,7 @@ impl World {
             situation,
             project: ComposeProject::default(),
             files: InputsInMemory::default(),
+            created: Vec::new(),
             layout: DataLayout::default(),
             snapshots: SnapshotFacts::default(),
             plan: ComposePlan::default(),
@@ -77,6 +80,7 @@ impl World {
         let files = std::mem::take(&mut inputs.files).into_iter();
         inputs.files =
             files.map(|(path, bytes)| (directory.join(path.strip_prefix(DIRECTORY).unwrap()), bytes)).collect();
+        inputs.files.extend(self.created.iter().map(|directory| (directory.join("written"), Vec::new())));
         inputs.variables.insert("PWD".to_owned(), directory.display().to_string());
         inputs.variables.insert("HOME".to_owned(), directory.parent().unwrap().display().to_string());
         inputs
@@ -95,6 +99,7 @@ impl World {
         let json = serde_json::to_string(&self.layout.record).unwrap();
         self.situation.record = Some(serde_json::from_str(&json).unwrap());
         self.files = inputs;
+        self.created.extend(self.layout.missing_directories.iter().cloned());
         self.store_plan();
         Ok(self)
     }
@@ -584,11 +589,9 @@ fn only_up_creates_a_missing_directory_of_the_home_node() {
     let mut world = World::at_node();
     world.situation.uncreatable_paths.insert(Path::new(DIRECTORY).join("locked/new"));
 
-    for has_existed in [false, true] {
-        world = world.up(&text);
-        assert_eq!(types(&world, "app"), ["Directory", "File", "Directory", ""]);
-        assert_eq!(world.layout.missing_directories, BTreeMap::from([(new.clone(), has_existed)]));
-    }
+    let world = world.up(&text);
+    assert_eq!(types(&world, "app"), ["Directory", "File", "Directory", ""]);
+    assert_eq!(Vec::from_iter(&world.layout.missing_directories), [&new]);
 
     let world = world.at(None, "/tmp/ci/shop").up(&text);
     assert_eq!(types(&world, "app"), ["Directory", "File", "Directory", ""]);
@@ -598,6 +601,30 @@ fn only_up_creates_a_missing_directory_of_the_home_node() {
     let world = World::at_node().up(&services(&nested));
     assert_eq!(types(&world, "app"), [""]);
     assert!(world.layout.missing_directories.is_empty());
+}
+
+#[test]
+fn a_vanished_path_is_not_created_again() {
+    let first = app_with("./rows:/a, ./state.db:/b");
+    let started = World::at_node().up(&format!("{first}\n--- rows/1\n1\n--- state.db\n1"));
+    let again = || World { situation: started.situation.clone(), ..World::at_node() };
+
+    for (text, command) in [
+        (app_with("./rows:/a"), "/home/anna/shop/rows with `mkdir -p`"),
+        (app_with("./state.db:/b"), "/home/anna/shop/state.db with `touch`"),
+        (app_with("./rows/db:/a"), "/home/anna/shop/rows/db with `mkdir -p`"),
+        (app_with("./rows:/a").replace("app:", "renamed:"), "/home/anna/shop/rows with `mkdir -p`"),
+    ] {
+        let refusal = again().refusal(&text);
+        assert!(refusal.contains("is gone") && refusal.contains(command), "{refusal}");
+    }
+
+    // A new directory inside data that is still there, a path that is no longer mounted, and another service.
+    let world = again().up(&format!("{}\n--- rows/1\n1", app_with("./rows/new:/a")));
+    assert_eq!(Vec::from_iter(&world.layout.missing_directories), [&Path::new(DIRECTORY).join("rows/new")]);
+    let mut partial = again();
+    partial.situation.omitted_services.insert("app".to_owned());
+    assert!(partial.up(&first).layout.missing_directories.is_empty());
 }
 
 #[test]

@@ -88,10 +88,13 @@ pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
     let mut failures = FailureCounter::default();
     let restore = RestoreRun::new(connection, &destination, &options.common);
     nodes::create_lost_pods(connection, &mut journal, &mut failures).await?;
-    restore.cluster(Some(&journal.were_ready), &mut failures).await?;
-    for namespace in connection.client.list_objects(Kind::Namespace, &Query::all()).await?.items {
-        failures.count(recover_files(connection, &namespace.meta().name).await);
-    }
+    let namespaces = connection.client.list_objects(Kind::Namespace, &Query::all()).await?.items;
+    let write_files = async |failures: &mut FailureCounter| {
+        for namespace in &namespaces {
+            failures.count(recover_files(connection, &namespace.meta().name).await);
+        }
+    };
+    restore.cluster(Some(&journal.were_ready), write_files, &mut failures).await?;
 
     let age = age::since(journal.time, minipod_clock::now().into());
     print_escaped(&format!("the cluster's objects are from backup {}, which is {age} old\n", journal.backup))?;

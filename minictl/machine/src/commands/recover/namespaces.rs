@@ -57,9 +57,12 @@ pub async fn run(options: &RecoverArgs, found: &NamespaceBackups) -> Result<(), 
 
         // The failures of another namespace must not suspend this one's schedules.
         let mut failures = FailureCounter::default();
-        let restored = RestoreRun::new(connection, name, &options.common).namespace(namespace, &mut failures).await;
+        let write_files = async |failures: &mut FailureCounter| {
+            failures.count(recover_files(connection, namespace).await);
+        };
+        let restore = RestoreRun::new(connection, name, &options.common);
+        let restored = restore.namespace(namespace, write_files, &mut failures).await;
         failures.count(restored);
-        failures.count(recover_files(connection, namespace).await);
         is_complete &= failures.result().is_ok();
     }
 
