@@ -2,6 +2,7 @@
 //! printed as a `key value` line. `cargo xtask bench NAME` builds this binary, runs it, prints a table and writes a
 //! JSON file.
 
+mod app_pause;
 mod compose;
 mod costs;
 mod density;
@@ -118,6 +119,8 @@ enum Bench {
     Compose(compose::Flags),
     /// What the users of the reference app notice of updates, compared with Docker Compose and Kubernetes.
     Updates(updates::Flags),
+    /// How long a move and an automatic update pause the reference app, with 1 and 10 GB of data.
+    AppPause(app_pause::Flags),
     /// Recovery time after losing the datastore leader, an API server or a node.
     Failover(failover::Flags),
     /// The gateway compared with nginx, haproxy and traefik.
@@ -165,6 +168,7 @@ async fn main() -> ExitCode {
         Bench::Up => ("up", up::run()),
         Bench::Compose(flags) => ("compose", compose::run(&flags).await),
         Bench::Updates(flags) => ("updates", updates::run(&flags).await),
+        Bench::AppPause(flags) => ("app-pause", app_pause::run(&flags).await),
         Bench::Login => ("login", login::run().await),
         Bench::Failover(flags) => ("failover", failover::run(&flags).await),
         Bench::Volumes(flags) => ("volumes", volumes::run(&flags).await),

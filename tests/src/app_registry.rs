@@ -39,9 +39,17 @@ pub fn push_version(registry: &Registry, name: &str, version: &str) -> String {
 /// # Panics
 /// When tar, sha256sum or skopeo fails.
 pub fn push_with_config(registry: &Registry, name: &str, version: &str, settings: &Json) -> String {
+    push_image(registry, "busybox", name, version, settings)
+}
+
+/// As [`push_with_config`], for any of the archives of [`image`].
+///
+/// # Panics
+/// When tar, sha256sum or skopeo fails.
+pub fn push_image(registry: &Registry, archive: &str, name: &str, version: &str, settings: &Json) -> String {
     let dir = tempfile::tempdir().expect("a directory");
     let layout = dir.path();
-    run(Command::new("tar").arg("-xf").arg(image("busybox")).arg("-C").arg(layout));
+    run(Command::new("tar").arg("-xf").arg(image(archive)).arg("-C").arg(layout));
 
     let original = read_json(&layout.join("index.json"));
     let mut manifest = read_blob(layout, &original["manifests"][0]);
@@ -53,7 +61,8 @@ pub fn push_with_config(registry: &Registry, name: &str, version: &str, settings
     let mut manifests = Vec::new();
     for (architecture, version) in [("s390x", "foreign"), (architecture(), version)] {
         config["architecture"] = json!(architecture);
-        config["config"]["Env"] = json!(["PATH=/usr/sbin:/usr/bin:/sbin:/bin", format!("VERSION={version}")]);
+        config["config"]["Env"] =
+            json!(["PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", format!("VERSION={version}")]);
         manifest["config"] = write_blob(layout, CONFIG, &config);
 
         let mut descriptor = write_blob(layout, MANIFEST, &manifest);

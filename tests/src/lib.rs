@@ -6,6 +6,7 @@
 //! - [`world`] runs an encrypted cluster across a simulated internet with NAT.
 //! - [`faults`] cuts node links and waits for failover. `standby_disks` inspects and corrupts volume replicas.
 //! - [`failing_disk`] puts a daemon's directory on a disk that turns read-only or loses its page cache.
+//! - [`separate_disks`] gives two nodes different content at one path.
 //!
 //! Clients:
 //! - [`target`] connects to an API server, with or without credentials.
@@ -55,6 +56,7 @@ pub mod port;
 pub mod registry;
 pub mod rest;
 pub mod scale;
+pub mod separate_disks;
 pub mod sleeper;
 pub mod small_disk;
 pub mod standby_disks;

@@ -6,6 +6,7 @@ mod support;
 
 // Tests.
 mod access;
+mod app_move_faults;
 mod bad_input;
 mod blocked_pods;
 mod broken_links;

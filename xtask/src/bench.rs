@@ -79,6 +79,7 @@ const BENCHES: &[Bench] = &[
     Bench { name: "density", binary: "minipod-bench", arguments: &["density"], needs: &[] },
     Bench { name: "sidecar-release", binary: "minipod-bench", arguments: &["sidecar-release"], needs: &[] },
     Bench { name: "image-update", binary: "minipod-bench", arguments: &["image-update"], needs: &[] },
+    Bench { name: "app-pause", binary: "minipod-bench", arguments: &["app-pause"], needs: &[] },
     Bench { name: "sleep", binary: "minipod-bench", arguments: &["sleep"], needs: &[] },
     Bench { name: "network", binary: "minipod-bench", arguments: &["network"], needs: &[] },
     Bench { name: "published-ports", binary: "minipod-bench", arguments: &["published-ports"], needs: &[] },
@@ -155,7 +156,7 @@ fn prepare(bench: &Bench, build: Build) -> Result<Command, String> {
     if matches!(bench.name, "kubernetes-api" | "workloads" | "whole-cluster" | "updates") {
         command.env("MINIPOD_JUDGES", kubernetes_tools::install()?);
     }
-    if bench.name == "updates" {
+    if matches!(bench.name, "app-pause" | "updates") {
         images::filebox::build()?;
     }
     if matches!(bench.name, "whole-cluster" | "updates") {

@@ -30,12 +30,15 @@ const STARTED_BY_TESTS: &[(&str, &str, &[&str])] = &[
     ("nodeagent/podshim", "", &["minipod-pause"]),
     ("tests", "", OF_CLUSTER),
     ("tests", "", &["minipod-store"]),
-    ("tests", "chaos", &["minipod-apiserver-failpoints", "minipod-nodeagent-failpoints"]),
+    ("tests", "app_move_faults", WITH_FAILPOINTS),
+    ("tests", "chaos", WITH_FAILPOINTS),
     ("tests", "compose", &["minipod"]),
     ("tests", "install", &["minipod"]),
     ("tests/bench", "", OF_CLUSTER),
     ("tests/operator", "", OF_CLUSTER),
 ];
+
+const WITH_FAILPOINTS: &[&str] = &["minipod-apiserver-failpoints", "minipod-nodeagent-failpoints"];
 
 /// A compiled test binary.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -88,12 +88,20 @@ pub struct Load {
     pub size_bytes: usize,
     /// The `Host` header, which selects the app behind a gateway.
     pub host: String,
+    /// Makes the HTTP request from the host, the document's name and its content. Another app needs its own.
+    pub request: fn(&str, &str, &str) -> String,
 }
 
 impl Default for Load {
     /// At most 40 small writes a second.
     fn default() -> Load {
-        Load { clients: 2, interval: Duration::from_millis(50), size_bytes: 4096, host: "filebox.localhost".to_owned() }
+        Load {
+            clients: 2,
+            interval: Duration::from_millis(50),
+            size_bytes: 4096,
+            host: "filebox.localhost".to_owned(),
+            request: put_request,
+        }
     }
 }
 
@@ -165,13 +173,9 @@ fn run_client(address: SocketAddr, load: &Load, record: &Record, running: &Weak<
 }
 
 fn upload(address: SocketAddr, load: &Load) -> Write {
-    let Load { host, size_bytes, .. } = load;
+    let size_bytes = load.size_bytes;
     let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
-    let request = format!(
-        "PUT /documents/{} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {size_bytes}\r\nConnection: close\r\n\r\n{}",
-        name(number),
-        content(number, *size_bytes)
-    );
+    let request = (load.request)(&load.host, &name(number), &content(number, size_bytes));
 
     let started = Instant::now();
     let outcome = match TcpStream::connect_timeout(&address, TIMEOUT).map(|stream| send(stream, &request)) {
@@ -180,7 +184,14 @@ fn upload(address: SocketAddr, load: &Load) -> Write {
         Ok(Ok(CREATED)) => Outcome::Acknowledged,
         Ok(Ok(status)) => Outcome::Failed(status),
     };
-    Write { number, size_bytes: *size_bytes, started, latency: started.elapsed(), outcome }
+    Write { number, size_bytes, started, latency: started.elapsed(), outcome }
+}
+
+fn put_request(host: &str, name: &str, content: &str) -> String {
+    let length = content.len();
+    format!(
+        "PUT /documents/{name} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{content}"
+    )
 }
 
 /// Returns the status of the response.

@@ -2,17 +2,12 @@
 //! machines, which tests/tests/install covers. Here the machines `b` and `c` are cordoned until their section. The last
 //! machine, `d`, has a real systemd, because `backup recover` starts services.
 
-#[path = "../install/machine.rs"]
-#[allow(dead_code, reason = "the tests of the installation use the rest")]
-mod machine;
-#[path = "../install/unpacked.rs"]
-mod unpacked;
-
 use minictl_machine::local::{NodeOptions, Options};
 use minipod_tests::cluster::{Cluster, bin_dir, example};
 use minipod_tests::wait;
 
-use self::machine::Network;
+use super::machine::Network;
+use super::unpacked;
 use crate::manual::shell::Shell;
 
 const PAGE: &str = include_str!("../../../docs/guides/first-hour.md");

@@ -1,5 +1,13 @@
 //! `minictl compose` on real clusters.
 
+// Helpers.
+#[path = "../install/machine.rs"]
+#[allow(dead_code, reason = "the tests of the installation use the rest")]
+mod machine;
+#[path = "../install/unpacked.rs"]
+mod unpacked;
+
+// Tests.
 mod daily;
 mod data;
 mod exits;
@@ -13,4 +21,5 @@ mod names;
 mod networks;
 mod ports;
 mod pull;
+mod real_apps;
 mod record;

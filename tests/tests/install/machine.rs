@@ -163,8 +163,13 @@ impl<'a> Machine<'a> {
         });
     }
 
+    /// A process in the machine's network namespace, which is the parent of its systemd. `None` while it is off.
+    pub fn pid(&self) -> Option<u32> {
+        self.power.as_ref().map(Child::id)
+    }
+
     pub fn try_run(&self, script: &str) -> Result<String, String> {
-        let parent = self.power.as_ref().ok_or("the machine is off")?.id();
+        let parent = self.pid().ok_or("the machine is off")?;
         let init = fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")).unwrap_or_default();
 
         // Scripts remove files and reboot. The first line makes sure that they never do so on the host, whose files the

@@ -158,4 +158,62 @@ mod long {
             .run(&format!("{edit}; minictl compose exec -T app sh -c 'echo $WORD; cat /data/rows /run/secrets/key'"));
         assert_eq!(seen, "two\nrows\nsesame\n");
     }
+
+    /// Runs `$1` until it prints a line that no earlier run has printed, apart from numbers. It then kills minictl and
+    /// the main process of the unit `$2`, if one is named, and starts over. Prints the line of each kill.
+    const KILL_AT_EACH_STEP: &str = r#"kill_at_each_step() {
+        echo >seen
+        while :; do
+            exec 3< <(exec $1 2>&1); command=$!
+            while read -r line <&3 && grep -qxF -- "${line//[0-9]/}" seen; do :; done
+            [ -n "$line" ] || return 0
+            kill -KILL $command 2>/dev/null || true
+            [ -z "$2" ] || systemctl kill --kill-whom=main --signal=KILL $2 2>/dev/null || true
+            wait $command || true
+            echo "${line//[0-9]/}" | tee -a seen
+        done
+    }"#;
+
+    #[test]
+    fn a_recovery_survives_kills_and_refuses_foreign_backups() {
+        let downloads = unpacked::downloads();
+        let network = Network::new(downloads.path());
+        let old = installed(&network, "old", 1);
+        old.write("/srv/shop/compose.yaml", &PROJECT.replace("minipod.local/busybox", "nginx"));
+        old.run(
+            "minictl init; mkdir -p /mnt/{backups,foreign,photos} /srv/shop/data; echo sunset >/mnt/photos/config
+             minictl backup destination nas --directory old:/mnt/backups
+             minictl backup password --cluster >/mnt/password.txt
+             cd /srv/shop; echo WORD=one >.env; echo sesame >key; echo rows >data/rows
+             minictl compose up; minictl backup create -n shop
+             minictl backup destination other --directory old:/mnt/foreign; minictl backup create -n shop --to other
+             systemctl stop minipod-apiserver",
+        );
+        let saved = crate::machine::temporary();
+        fs::rename(old.path("/mnt"), saved.path().join("mnt")).expect("moved");
+        drop(old);
+
+        let recover = "minictl backup recover --yes --password-file /mnt/password.txt --directory";
+        for victim in ["", "minipod-apiserver", "minipod-nodeagent"] {
+            let new = installed(&network, "new", 2);
+            let mut copy = std::process::Command::new("cp");
+            assert!(copy.arg("-a").arg(saved.path().join("mnt")).arg(new.path("/")).status().expect("cp").success());
+
+            for (directory, reason) in [("foreign", "the password is wrong"), ("photos", "has no backups")] {
+                let refusal = new.try_run(&format!("{recover} /mnt/{directory}")).expect_err(directory);
+                assert!(refusal.contains(reason), "{refusal}");
+                new.run("test ! -e /var/lib/minipod/store/pki && test ! -e /srv/shop");
+            }
+
+            let steps = new.run(&format!("{KILL_AT_EACH_STEP}; kill_at_each_step '{recover} /mnt/backups' '{victim}'"));
+            eprintln!("killed minictl and {victim:?} after:\n{steps}");
+            assert!(steps.lines().count() > 3, "{steps}");
+
+            new.run(&format!("{recover} /mnt/backups"));
+            let read = "read rows </data/rows; read key </run/secrets/key; echo $WORD $rows $key";
+            let seen =
+                new.run(&format!("cd /srv/shop; minictl compose up >&2; minictl compose exec -T app sh -c '{read}'"));
+            assert_eq!(seen, "one rows sesame\n");
+        }
+    }
 }

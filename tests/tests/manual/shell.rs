@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 
 use minipod_tests::cluster::{Cluster, bin_dir, image, text};
 use minipod_tests::manual::with_checkout_paths;
+use minipod_tests::wait::WAIT_TIMEOUT;
 use tempfile::TempDir;
 
 pub struct Shell {
@@ -36,7 +37,8 @@ impl Shell {
     pub fn run(&self, script: &str) -> Result<String, String> {
         let mut shell = Command::new("timeout");
         shell
-            .args(["90", "bash", "-c", &with_checkout_paths(script)])
+            .arg(WAIT_TIMEOUT.as_secs().to_string())
+            .args(["bash", "-c", &with_checkout_paths(script)])
             .current_dir(&self.home)
             .stdin(Stdio::null())
             .env_clear();

@@ -3,12 +3,10 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 
 use minipod_tests::cluster::Cluster;
+use minipod_tests::separate_disks::Disks;
 use minipod_tests::wait;
-use tempfile::TempDir;
 
 use super::claims::{VolumePod, claim_manifest, node_of, other_node, two_nodes};
 use super::user::{User, assert_has, both};
@@ -27,67 +25,21 @@ services:
   cache: {<<: *common, volumes: ["cache:/cache"]}
 volumes: {cache: {}}
 "#;
-const ROWS: &str = "shop/data/db/rows";
-
-/// A directory that has other content on `node-b`.
-struct Disks {
-    of_a: TempDir,
-    of_b: TempDir,
-    /// Keeps the mount namespace of `node-b` while its agent restarts.
-    holder: Child,
-}
-
-impl Disks {
-    fn separate(cluster: &mut Cluster) -> Disks {
-        let of_a = tempfile::tempdir().expect("a directory");
-        let of_b = tempfile::tempdir().expect("a directory");
-        let script = r#"mount --bind "$0" "$1" && touch "$1/mounted" && exec cat"#;
-        let mut unshare = Command::new("unshare");
-        unshare.args(["--mount", "--propagation=slave", "sh", "-c", script]).args([of_b.path(), of_a.path()]);
-        let holder = unshare.stdin(Stdio::piped()).spawn().expect("unshare starts");
-        wait::blocking("the mount", || fs::remove_file(of_b.path().join("mounted")).map_err(|error| error.to_string()));
-
-        let agent = cluster.local.daemon("node-b").expect("it runs").launch();
-        let program = std::mem::replace(&mut agent.program, "nsenter".into());
-        let prefix = [format!("--mount=/proc/{}/ns/mnt", holder.id()), "--".to_owned(), program.display().to_string()];
-        agent.arguments.splice(..0, prefix);
-        cluster.local.restart("node-b").expect("started again");
-
-        Disks { of_a, of_b, holder }
-    }
-
-    fn on(&self, node: &str, path: &str) -> PathBuf {
-        if node == "node-a" { &self.of_a } else { &self.of_b }.path().join(path)
-    }
-
-    fn write(&self, node: &str, path: &str, content: &str) {
-        let file = self.on(node, path);
-        fs::create_dir_all(file.parent().unwrap_or(Path::new("/"))).expect("created");
-        fs::write(file, content).expect("written");
-    }
-
-    fn read(&self, node: &str, path: &str) -> String {
-        fs::read_to_string(self.on(node, path)).unwrap_or_else(|error| panic!("{path} on {node}: {error}"))
-    }
-}
-
-impl Drop for Disks {
-    fn drop(&mut self) {
-        let _ = self.holder.kill();
-        let _ = self.holder.wait();
-    }
-}
+pub const ROWS: &str = "shop/data/db/rows";
 
 /// A Compose project that starts on `node-a`.
-struct Shop {
-    admin: User,
-    disks: Disks,
+pub struct Shop {
+    pub admin: User,
+    pub disks: Disks,
 }
 
 impl Shop {
-    fn start(cluster: &mut Cluster) -> Shop {
-        let disks = Disks::separate(cluster);
-        disks.write("node-a", "shop/compose.yaml", &FILE.replace("DISK", &disks.of_a.path().to_string_lossy()));
+    pub fn start(cluster: &mut Cluster) -> Shop {
+        Shop::start_on(Disks::separate(cluster), cluster)
+    }
+
+    pub fn start_on(disks: Disks, cluster: &Cluster) -> Shop {
+        disks.write("node-a", "shop/compose.yaml", &FILE.replace("DISK", &disks.root().to_string_lossy()));
         for (path, content) in [(ROWS, ""), ("shop/app.conf", "blue"), ("media/photo", "sunset")] {
             disks.write("node-a", path, content);
         }
@@ -107,7 +59,7 @@ impl Shop {
     }
 
     /// Checks that the writer continues on `node`, after the last row that it has written on the other one.
-    async fn assert_moved_to(&self, node: &str) {
+    pub async fn assert_moved_to(&self, node: &str) {
         let left = self.disks.read(other_node(node), ROWS);
         wait::until_true("more rows", || self.disks.read(node, ROWS).len() > left.len()).await;
 

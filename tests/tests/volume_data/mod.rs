@@ -7,7 +7,7 @@ pub mod repository;
 pub mod user;
 
 // Tests.
-mod app_moves;
+pub mod app_moves;
 mod backups;
 mod damaged_disks;
 mod databases;

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
 
 use minipod_tests::cluster::{Cluster, bin_dir, text};
@@ -144,8 +144,17 @@ impl Running {
     }
 
     pub fn succeeds(mut self) {
-        let status = wait::blocking("minictl to end", || self.child.try_wait().expect("a child").ok_or(self.said()));
-        assert!(status.success(), "{}", self.said());
+        assert!(self.until_exit().success(), "{}", self.said());
+    }
+
+    /// Returns the output of a command that must fail.
+    pub fn fails(mut self) -> String {
+        assert!(!self.until_exit().success(), "{}", self.said());
+        self.said()
+    }
+
+    fn until_exit(&mut self) -> ExitStatus {
+        wait::blocking("minictl to end", || self.child.try_wait().expect("a child").ok_or(self.said()))
     }
 }
 

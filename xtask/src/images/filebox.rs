@@ -175,7 +175,7 @@ fn copy_file(file: &Path, root: &Path) -> Result<(), String> {
 }
 
 /// A new volume gets the mode of this directory. All files of a layer belong to root, so the app needs it to be open.
-fn make_mount_point(directory: &Path) -> Result<(), String> {
+pub(super) fn make_mount_point(directory: &Path) -> Result<(), String> {
     make_dir(directory)?;
     fs::set_permissions(directory, fs::Permissions::from_mode(0o1777))
         .map_err(|e| format!("chmod {}: {e}", directory.display()))

@@ -7,11 +7,13 @@
 //! - `minipod.local/nginx`, for the example release-proxy: see [`nginx`].
 //! - `minipod.local/tomcat` and `minipod.local/sample`, for the example tomcat-war: see [`tomcat`].
 //! - `minipod.local/filebox-app`, `-db` and `-proxy`, for the example filebox: see [`filebox`].
+//! - Gitea, WordPress and MariaDB, only for the tests that need them: see [`real_apps`].
 //!
 //! The archives are OCI layouts. The same packages always give the same bytes.
 
 pub mod filebox;
 mod nginx;
+pub mod real_apps;
 mod tomcat;
 
 use crate::platform::Platform;

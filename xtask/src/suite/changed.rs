@@ -88,6 +88,7 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("tests/testdata/0.1.2/", "upgrade"),
     ("tests/testdata/compose/", "compose"),
     ("tests/testdata/formats/", "upgrade"),
+    ("tests/testdata/real_apps/", "compose"),
     ("tests/tests/support/", "secrets store upgrade"),
 ];
 

@@ -72,6 +72,7 @@ const HEAVY: &[(&str, &str)] = &[
 /// The tests of the step `long`, in the same form.
 const LONG: &[(&str, &str)] = &[
     ("apiserver/problems/alerts", "alertmanager::"),
+    ("tests", "app_move_faults::"),
     ("tests", "blocked_pods::"),
     ("tests", "broken_links::long::"),
     ("tests", "volume_data::app_moves::long::"),
@@ -83,6 +84,7 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "compose::data::an_edit_of_a_read_only_file"),
     ("tests", "compose::from_docker::"),
     ("tests", "compose::judge::long::"),
+    ("tests", "compose::real_apps::"),
     ("tests", "corruption::long::"),
     ("tests", "encryption::firewalls::long::"),
     ("tests", "gateway::browser::"),

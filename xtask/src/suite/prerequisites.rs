@@ -28,6 +28,8 @@ pub enum Prerequisite {
     Debian13,
     DebianWithFirewalls,
     DebianWithSsh,
+    /// The images of Gitea and WordPress.
+    RealApps,
 }
 
 /// The tests with further prerequisites, by name prefix.
@@ -37,6 +39,7 @@ const OF_TESTS: &[(&str, &[Prerequisite])] = &[
     ("compose::first_hour::", &[Prerequisite::Podman]),
     ("compose::from_docker::", &[Prerequisite::Docker, Prerequisite::Micromamba]),
     ("compose::judge::long::", &[Prerequisite::Docker, Prerequisite::Micromamba]),
+    ("compose::real_apps::", &[Prerequisite::Docker, Prerequisite::Micromamba, Prerequisite::RealApps]),
     ("debian_13::", &[Prerequisite::Debian13]),
     ("encryption::firewalls::", &[Prerequisite::DebianWithFirewalls]),
     ("gateway::browser::", &[Prerequisite::Browser]),
@@ -112,6 +115,7 @@ impl Prerequisites {
             Prerequisite::Debian13 => debian_root::build_13(),
             Prerequisite::DebianWithFirewalls => debian_root::build_with_firewalls(),
             Prerequisite::DebianWithSsh => debian_root::build_with_ssh(),
+            Prerequisite::RealApps => images::real_apps::build(),
             _ => Ok(()),
         })
     }
