@@ -13,7 +13,7 @@ use super::{
 use crate::{
     decide::{
         record,
-        target::{NodeRanking, NodeSearch},
+        target::{NodeRanking, NodeSearch, nodes_with_copies},
     },
     housekeeping,
     job_error::{JobError, JobResult},
@@ -41,10 +41,7 @@ impl ChangePlanner<'_> {
     pub fn rank(&self, wanted: &str, except: &str, preferred: &[&str]) -> JobResult<NodeRanking> {
         let ChangePlanner { cluster, status, group, .. } = self;
         // A node with a partial copy from an earlier attempt, or with the standby copy, already has some of the data.
-        let data = self.first.record();
-        let partial = data.spares.iter().filter(|spare| spare.role == Role::Partial).map(|spare| spare.node.as_str());
-        let standby = data.standby.iter().map(|copy| copy.node.as_str());
-        let preferred: Vec<&str> = preferred.iter().copied().chain(partial).chain(standby).collect();
+        let preferred: Vec<&str> = preferred.iter().copied().chain(nodes_with_copies(&self.first)).collect();
         let ledger_of = |node: &str| Some(cluster.cache().ledgers(std::iter::once(node)).pop()??.0);
         let mut ranking =
             NodeSearch { view: cluster.cache(), group, ledger_of: &ledger_of, wanted, except, preferred: &preferred }

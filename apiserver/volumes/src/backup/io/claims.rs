@@ -11,7 +11,9 @@ use std::{
 };
 
 use futures_util::future::{join_all, try_join_all};
+use minipod_api_types::update_trial::TrialPhase;
 use minipod_backup::ClaimCopy;
+use minipod_decisions::closed_apps::ClosedApp;
 use minipod_proto::{
     Resource,
     volume_work::{BackupSource, CopyName, InspectedClaim, Order, Report, Work},
@@ -19,7 +21,7 @@ use minipod_proto::{
 
 use super::run::BackupRun;
 use crate::{
-    RecordedClaim,
+    Cluster, RecordedClaim,
     backup::logic::SaveClaimsRequest,
     decide::{host_paths::SavedPart, plan, retention::copies_of},
     host_paths,
@@ -47,6 +49,11 @@ struct NodePart<'a> {
 pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<Vec<ClaimCopy>> {
     let cluster = &*run.cluster;
     let namespace = request.claims.first().map_or("", |claim| claim.namespace());
+    let _progress_message = run.destination.step(namespace, "an automatic update is on trial");
+    while matches!(trial_phase(cluster, request.claims), Some(TrialPhase::Testing | TrialPhase::Discarding)) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+
     let _progress_message = run.destination.step(namespace, "a move, a restore or another backup uses a PVC");
     let _guard = cluster.locks.take(backup_lock_names(request.claims)).await;
     let _progress_message = run.destination.step(namespace, "a node reads PVCs");
@@ -71,6 +78,14 @@ pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<
         return Err(JobError::wait("it has moved during its backup".to_owned()));
     }
 
+    // The newest copy must not have what a failed version has left.
+    if matches!(
+        trial_phase(cluster, &claims),
+        Some(TrialPhase::Testing | TrialPhase::Discarding | TrialPhase::Restoring)
+    ) {
+        return Err(JobError::wait("an automatic update may discard its present data".to_owned()));
+    }
+
     let mut copies = Vec::new();
     for (part, report) in parts.into_iter().zip(reports) {
         copies.extend(copies_in(part, report)?);
@@ -79,6 +94,13 @@ pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<
     // The nodes' clocks differ, and equal times tell that the copies are from one instant.
     let time_ms = copies.iter().map(|copy| copy.time_ms).min().unwrap_or_default();
     Ok(copies.into_iter().map(|copy| ClaimCopy { time_ms, ..copy }).collect())
+}
+
+/// The phase of the update's trial that concerns one of these PVCs.
+fn trial_phase(cluster: &Cluster, claims: &[RecordedClaim]) -> Option<TrialPhase> {
+    let trial = ClosedApp::in_namespace(claims.first()?.namespace(), cluster.cache())?.trial;
+    let is_concerned = trial.data.iter().any(|item| claims.iter().any(|claim| claim.name() == item.claim));
+    is_concerned.then_some(trial.phase)
 }
 
 fn split_by_node<'a>(

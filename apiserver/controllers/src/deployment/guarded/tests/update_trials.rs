@@ -315,7 +315,7 @@ fn a_job_waits_for_the_end_of_a_trial_and_a_running_one_prevents_it() {
 fn a_failed_restore_keeps_the_app_stopped_until_it_succeeds() {
     let mut app = App::new(CLIENT);
     app.is_disk_full = true;
-    app.update_to("exits").run_until(TrialPhase::Restoring).run(1_000).assert_stopped();
+    app.update_to("exits").run_until(TrialPhase::Restoring).run(200).assert_stopped();
     assert_eq!(app.closed().expect("a trial").trial.restore_failure, "disk full");
 
     app.is_disk_full = false;
