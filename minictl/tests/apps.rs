@@ -33,7 +33,12 @@ impl Shop {
             if let Some(template) = templates::pod_of(&object) {
                 shop.fake.put(ready_pod(template));
             }
-            shop.fake.put(object);
+            if let Some(mut claim) = object.as_claim().cloned() {
+                claim.bind("node-a");
+                shop.fake.put(claim);
+            } else {
+                shop.fake.put(object);
+            }
         }
 
         let mut folders = PersistentVolumeClaim::default();
@@ -143,6 +148,10 @@ async fn data_and_problems_have_the_names_of_the_compose_file() {
         ("problems", [service, folder]),
         ("why deployment/db -n shop", [service, "service db of project shop: "]),
         ("why pvc/project-paths -n shop", [folder, "of project shop: it is on node node-a"]),
+        (
+            "drain node-a --dry-run --force",
+            ["the data of project shop (volume rows) stays", "the data in ./photos of project shop stays"],
+        ),
         ("volume list -n shop", ["web ./photos", "db volume rows"]),
         ("volume list -n shop -o json", [r#""project": "shop""#, r#""hostPaths": [ "/shop/photos" ]"#]),
         ("backup list -n shop --from nas -o wide", ["CONTENT", "/shop/photos (PVC project-paths"]),

@@ -268,7 +268,10 @@ async fn a_mounted_directory_counts_as_a_volume_for_rollouts_backups_and_drains(
     let shell = &project.shell;
     project.compose("shop", "up");
     shell.output_of("mkdir nas; minictl backup destination nas --directory b:$PWD/nas");
-    shell.output_of("minictl backup create -n shop");
+    assert_has(&shell.output_of("minictl backup create -n shop 2>&1"), "the backup of project shop has: ./data");
+    assert_has(&shell.output_of("minictl backup status shop -n shop"), "\n./data");
+    let status = "project shop: serving; runs busybox@";
+    shell.output_of(&format!("until minictl why project/shop | grep -q '{status}'; do sleep 0.2; done"));
     project.in_pod("db", "echo two >>/db/rows");
 
     shell.output_of("echo BAD=1 >shop/.env");
@@ -278,7 +281,7 @@ async fn a_mounted_directory_counts_as_a_volume_for_rollouts_backups_and_drains(
     shell.output_of("rm shop/.env");
     project.compose("shop", "up");
 
-    shell.output_of("minictl backup restore latest -n shop --overwrite");
+    assert_has(&shell.output_of("minictl backup restore latest -n shop --overwrite 2>&1"), "project shop (./data");
     assert_eq!(project.in_pod("db", "cat /db/rows; stat -c %u:%a /db"), "one\n999:700\n");
     assert_eq!(shell.output_of("cat shop/.minipod-restore/replaced-*/data/db/rows"), "one\ntwo\n");
 

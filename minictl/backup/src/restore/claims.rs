@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use minictl_core::console::{print_note, print_progress, print_stderr, print_warning};
 use minictl_core::error::CliError;
+use minictl_core::view::project_names::DataName;
 use minictl_core::view::text;
 use minictl_core::volumes::operations;
 use minictl_core::volumes::recreation;
@@ -275,14 +276,16 @@ impl<'a> NamespaceClaims<'a> {
             self.warn_of_source(&key, source, claim.existing.as_ref())?;
         }
 
+        let named = claim.existing.as_ref().map(|existing| DataName::of(existing).subject());
+        let subject = named.map_or_else(|| format!("PVC {key}"), |subject| text::line(&subject).into_owned());
         match (step, saved) {
             (ClaimStep::Fill, _) => {}
             (ClaimStep::Keep, _) if wanted.source.is_some() => {
-                print_progress!("PVC {key} exists, and is kept; --overwrite replaces its data");
+                print_progress!("{subject} exists, and is kept; --overwrite replaces its data");
             }
             (ClaimStep::Keep, _) => match self.host_claim_of(wanted.name) {
                 Some(own) => print_progress!("PVC {key} exists; its files belong to PVC {own}"),
-                None => print_progress!("PVC {key} exists, and is kept"),
+                None => print_progress!("{subject} exists, and is kept"),
             },
             (ClaimStep::Ephemeral, _) => print_note!("PVC {key} is left out, because it ends with its pod"),
             (ClaimStep::LacksData, _) => {
@@ -405,7 +408,11 @@ impl<'a> NamespaceClaims<'a> {
 
         let created = connection.client.create(claim).await?;
         if created.is_directory() || !has_data {
-            print_progress!("PVC {key} created");
+            // A PVC that only stands for folders is of no interest before they are restored.
+            let data = DataName::of(&created);
+            if data.holds_data() {
+                print_progress!("{} created", text::line(&data.subject()));
+            }
             return Ok(());
         }
 

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use minictl_core::console::{print_escaped, print_note, print_warning};
 use minictl_core::error::CliError;
+use minictl_core::projects;
 use minictl_core::view::text;
 use minictl_core::volumes::operations;
 use minipod_compose::data_layout::{SAVED_FILES_SECRET, normalized};
@@ -63,7 +64,8 @@ impl RestoreRun<'_> {
         let ended = operations::follow(self.connection, Kind::VolumeRestore, &started, self.limit).await?;
 
         let time = Time::from_unix_ms(source.copy.time_ms);
-        let line = format!("PVC {target}/{claim}, as of {time}: {}", operations::progress(&ended).message);
+        let subject = projects::read_names(self.connection, &[target]).await.data(target, claim).subject();
+        let line = format!("{subject}, as of {time}: {}", operations::progress(&ended).message);
         print_escaped(&format!("{}\n", text::line(&line)))?;
 
         let mut failures = FailureCounter::default();

@@ -3,6 +3,7 @@
 
 use minictl_core::console::{print_note, print_progress};
 use minictl_core::error::CliError;
+use minictl_core::projects;
 use minictl_core::view::text;
 use minictl_core::volumes::operations;
 use minipod_proto::data_kinds::{MoveSpec, Phase, RestoreSet, RestoreSpec, VolumeRestore, new_object};
@@ -57,10 +58,9 @@ impl RestoreRun<'_> {
             }
 
             let Some(ended) = failures.count(ended) else { continue };
-            let claims = Vec::from_iter(spec.claims.iter().map(|claim| format!("{namespace}/{}", claim.name)));
             let line = format!(
-                "PVC {} restored on node {} from backup {}, with every write before {time}",
-                claims.join(", "),
+                "{} restored on node {} from backup {}, with every write before {time}",
+                self.title_of(namespace, spec).await,
                 operations::progress(&ended).to_node,
                 spec.backup
             );
@@ -72,6 +72,16 @@ impl RestoreRun<'_> {
         }
 
         succeeded == fills.len()
+    }
+
+    /// The data that a restore fills, as its user knows it.
+    async fn title_of(&self, namespace: &str, spec: &RestoreSpec) -> String {
+        let names = projects::read_names(self.connection, &[namespace]).await;
+        let claims = spec.claims.iter().map(|claim| claim.name.as_str());
+
+        names.group(namespace, claims.clone()).unwrap_or_else(|| {
+            format!("PVC {}", Vec::from_iter(claims.map(|claim| format!("{namespace}/{claim}"))).join(", "))
+        })
     }
 
     /// The PVC whose restore the API server rejected because its standby copy (a replica on another node) is newer.

@@ -240,6 +240,14 @@ impl ProjectNames {
         Vec::from_iter(all.map(|data| if data.is_plain() { data.claim } else { data.label() })).join(", ")
     }
 
+    /// Names PVCs of one namespace together, such as `project shop (volume db, ./photos)`. `None` if all are plain.
+    pub fn group(&self, namespace: &str, claims: impl IntoIterator<Item = impl AsRef<str>>) -> Option<String> {
+        let all = Vec::from_iter(claims.into_iter().map(|claim| self.data(namespace, claim.as_ref())));
+        let named = all.iter().filter(|data| !data.is_plain()).max_by_key(|data| data.app.is_project)?;
+
+        Some(format!("{} ({})", named.app, Vec::from_iter(all.iter().map(DataName::label)).join(", ")))
+    }
+
     /// The data of all PVCs.
     pub fn all_data(&self) -> impl Iterator<Item = &DataName> {
         self.data.values().flat_map(BTreeMap::values)
@@ -330,6 +338,8 @@ mod tests {
 
         assert_eq!(names.data("shop", "project-paths").subject(), "the data in ./img, ./pg of project shop");
         assert_eq!(names.data("bank", "db").subject(), "PVC bank/db");
+        assert_eq!(names.group("shop", ["db", "own"]).as_deref(), Some("project shop (volume db, PVC own)"));
+        assert_eq!(names.group("shop", ["own", "restored"]), None);
         assert!(names.title("Deployment", "shop", "db").is_some() && names.title("Job", "shop", "db").is_none());
     }
 }

@@ -22,8 +22,24 @@ use crate::{
     names::{directory_claim, label_of, mount_name, object_name, short_hash},
 };
 
-const LOST_COPY: &str = "the service has had files at this path, which is missing here or has none. To get the files \
-                         from the cluster, run `minictl compose data recover`. Or provide them, or remove the mount";
+/// A mounted path whose files a service has had, and that is now missing or empty.
+#[derive(Clone, Copy)]
+pub(super) struct LostFiles {
+    /// Whether the cluster still has them. `down` deletes that copy.
+    pub has_copy: bool,
+}
+
+impl LostFiles {
+    fn explanation(self) -> &'static str {
+        if self.has_copy {
+            "the service has had files at this path, which is missing here or has none. To get the files from the \
+             cluster, run `minictl compose data recover`. Or provide them, or remove the mount"
+        } else {
+            "the service has had files at this path, which is missing here. The cluster has no copy, because `down` \
+             deletes it. Provide the files, restore a backup from before `down`, or remove the mount"
+        }
+    }
+}
 
 /// Places the mounts of one `up`.
 pub(super) struct MountPlacer<'a> {
@@ -96,9 +112,12 @@ impl MountPlacer<'_> {
             remember(&mut known, mount, &placed);
 
             let is_omitted = self.situation.omitted_services.contains(mount.service);
-            let is_lost_copy = self.is_lost_copy(mount, &place) || self.is_lost_real_file(mount);
-            if is_lost_copy && !is_omitted {
-                diagnostics.refuse(&mount.location, mount.key(), format!("{}: {LOST_COPY}", mount.path.shown()));
+            let lost = self.lost_copy(mount, &place).or_else(|| self.lost_real_file(mount));
+            if let Some(lost) = lost
+                && !is_omitted
+            {
+                let message = format!("{}: {}", mount.path.shown(), lost.explanation());
+                diagnostics.refuse(&mount.location, mount.key(), message);
             } else if let Some(refusal) = self.vanished(mount, &place).filter(|_| !is_omitted) {
                 diagnostics.refuse(&mount.location, mount.key(), refusal);
             } else if let Some(obstacle) = self.obstacle(mount, &place) {
@@ -106,7 +125,7 @@ impl MountPlacer<'_> {
             }
 
             // A path is uploaded when a service first starts with it, because its files may change or return until then.
-            if !(is_omitted && (is_lost_copy || matches!(place, MountPlace::Uploaded { .. }))) {
+            if !(is_omitted && (lost.is_some() || matches!(place, MountPlace::Uploaded { .. }))) {
                 let upload = self.upload(mount, &place, &layout.uploads);
                 layout.uploads.extend(upload);
                 remember(&mut layout.record.mounts, mount, &placed);
@@ -399,10 +418,10 @@ impl MountPlacer<'_> {
 
     /// Whether a path that has been copied into the cluster is missing here, or is an empty directory such as Docker
     /// creates for a missing one. After a restore on another machine, that copy is the only one.
-    fn is_lost_copy(&self, mount: &WantedMount, place: &MountPlace) -> bool {
+    fn lost_copy(&self, mount: &WantedMount, place: &MountPlace) -> Option<LostFiles> {
         let has_own_place = self.recorded_place(mount).is_some_and(|recorded| *recorded != MountPlace::Copy);
         if has_own_place || matches!(place, MountPlace::NodePath { .. }) {
-            return false;
+            return None;
         }
 
         // The service may have had another name.
@@ -415,11 +434,12 @@ impl MountPlacer<'_> {
         }
 
         let mut names = services.into_iter().map(|service| mount_name(&object_name(service), &mount.target));
-        let is_stored = names.any(|name| self.situation.stored_copies.contains(&name));
-        match self.files.describe(mount.source()) {
-            Ok(_) => is_stored && has_only_directories(self.files, mount.source()),
-            Err(_) => is_stored || was_copied,
-        }
+        let has_copy = names.any(|name| self.situation.stored_copies.contains(&name));
+        let is_lost = match self.files.describe(mount.source()) {
+            Ok(_) => has_copy && has_only_directories(self.files, mount.source()),
+            Err(_) => has_copy || was_copied,
+        };
+        is_lost.then_some(LostFiles { has_copy })
     }
 
     /// Why a mount cannot have its place.

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use super::{
     BestMode,
     mounts::{WantedMount, WantedPod},
-    places::{MountPlacer, has_only_directories},
+    places::{LostFiles, MountPlacer, has_only_directories},
 };
 use crate::{
     data_layout::{MountPlace, ProjectTree, is_system_path},
@@ -118,20 +118,21 @@ impl MountPlacer<'_> {
     }
 
     /// Whether a real file has been deleted, or replaced by an empty directory. Its snapshot may be all that is left.
-    pub(super) fn is_lost_real_file(&self, mount: &WantedMount) -> bool {
+    pub(super) fn lost_real_file(&self, mount: &WantedMount) -> Option<LostFiles> {
         // The service may have had another name.
         let real = self.earlier.mounts.iter().filter(|entry| entry.is_real_file && entry.place.host_path().is_some());
         let of_path = real.filter(|entry| entry.path.is_same(&mount.path));
         let secrets: Vec<String> =
             of_path.map(|entry| real_files::secret_name(&object_name(&entry.service), &mount.target)).collect();
         if secrets.is_empty() || !self.is_at_home() {
-            return false;
+            return None;
         }
 
         let has_snapshot = secrets.iter().any(|secret| self.situation.stored_copies.contains(secret));
-        match self.files.describe(mount.source()) {
+        let is_lost = match self.files.describe(mount.source()) {
             Ok(_) => has_snapshot && has_only_directories(self.files, mount.source()),
             Err(error) => error.kind() == ErrorKind::NotFound,
-        }
+        };
+        is_lost.then_some(LostFiles { has_copy: has_snapshot })
     }
 }

@@ -19,6 +19,8 @@ use super::budgets;
 use crate::connection::Connection;
 use crate::console::{print_escaped, print_note, print_warning};
 use crate::error::{CliError, if_found};
+use crate::view::project_names::{DataName, ProjectNames};
+use crate::view::text;
 use crate::volumes::operations::{self, ProgressMeter};
 use crate::waiting;
 
@@ -31,6 +33,8 @@ struct ClaimGroup {
     namespace: String,
     node: String,
     claims: BTreeSet<String>,
+    /// What a Compose project calls them.
+    title: Option<String>,
     /// Why the PVCs cannot move, if their pods depend on host paths on the node.
     host_path_blocker: Option<String>,
 }
@@ -56,6 +60,10 @@ impl ClaimGroup {
     }
 
     fn names(&self) -> String {
+        if let Some(title) = &self.title {
+            return text::line(title).into_owned();
+        }
+
         let keys: Vec<String> = self.claims.iter().map(|name| format!("\"{}/{name}\"", self.namespace)).collect();
         format!("PVC{} {}", if keys.len() == 1 { "" } else { "s" }, keys.join(", "))
     }
@@ -77,11 +85,13 @@ fn groups(pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Vec<ClaimGroup> {
         if !claims.is_empty() {
             claims.extend(groups.extract_if(.., |group| group.is_used_by(pod)).flat_map(|group| group.claims));
             let namespace = pod.namespace().to_owned();
-            groups.push(ClaimGroup { namespace, node: node.to_owned(), claims, host_path_blocker: None });
+            groups.push(ClaimGroup { namespace, node: node.to_owned(), claims, title: None, host_path_blocker: None });
         }
     }
 
     for group in &mut groups {
+        let names = ProjectNames::new(all.iter().filter(|claim| group.contains(claim)), []);
+        group.title = names.group(&group.namespace, &group.claims);
         group.host_path_blocker = host_path_blocker(group, pods, all);
     }
     groups
@@ -302,17 +312,19 @@ impl<'a> VolumeMoves<'a> {
         }
 
         for claim in all.iter().filter(|claim| claim.meta().controller().is_none_or(|owner| owner.kind != "Pod")) {
-            let key = claim.key();
+            let data = DataName::of(claim);
+            let subject = if data.is_plain() { format!("PVC {:?}", claim.key()) } else { data.subject() };
+            let subject = text::line(&subject);
             let node = claim.node().unwrap_or_default();
             if groups.iter().any(|group| group.contains(claim)) {
                 continue;
             }
 
             if let Some(anchor) = HostPathAnchor::among([claim], &[]).filter(|anchor| anchor.copied_to().is_none()) {
-                print_note!("PVC {key:?} stays on {node}: {}", anchor.explanation());
+                print_note!("{subject} stays on {node}: {}", anchor.explanation());
             } else {
                 let command = format!("minictl volume move {} -n {}", claim.name(), claim.namespace());
-                print_note!("PVC {key:?} stays on {node}, because no drained pod uses it; to move it: {command}");
+                print_note!("{subject} stays on {node}, because no drained pod uses it; to move it: {command}");
             }
         }
 

@@ -211,3 +211,16 @@ fn a_deleted_real_file_does_not_become_a_directory() {
     }
     assert_eq!(started().at(None, "/tmp/ci/shop").up(&services(&[WEB])).mounts("web"), REAL);
 }
+
+#[test]
+fn recovery_is_not_advised_after_down_has_deleted_the_copy() {
+    let on_laptop = World::at_node().at(None, "/tmp/ci/shop");
+
+    for world in [World::at_node(), on_laptop] {
+        let mut world = world.up(&project(&[WEB], "one"));
+        world.situation.stored_copies.clear();
+
+        let refusal = world.refusal(&services(&[WEB]));
+        assert!(refusal.contains("no copy, because `down`") && !refusal.contains("data recover"), "{refusal}");
+    }
+}
