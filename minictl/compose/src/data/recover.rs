@@ -264,8 +264,13 @@ fn write_if_missing(file: &CopiedFile) -> Result<bool, CliError> {
         set_owner(created, file.owner).map_err(CliError::file("set the owner of", created))?;
     }
 
+    let neighbours = directory.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+    for leftover in neighbours.filter(|neighbour| file.has_draft_at(neighbour)) {
+        let _ = std::fs::remove_file(leftover);
+    }
+
     // The next `up` would take a partial file for an edit.
-    let partial = path.with_added_extension(format!("recovering-{}", std::process::id()));
+    let partial = file.draft();
     if let Err(error) = write_new(&partial, file).and_then(|()| std::fs::rename(&partial, path)) {
         let _ = std::fs::remove_file(&partial);
         return Err(CliError::file("write", path)(error));

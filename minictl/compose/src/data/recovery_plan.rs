@@ -12,6 +12,8 @@ use minipod_proto::host_paths::RESTORE_DIRECTORY;
 use super::saved_files::{FileOwner, SavedFile, SavedFiles};
 use crate::project::ThisMachine;
 
+const DRAFT_EXTENSION: &str = "recovering-";
+
 /// A file of this machine as the cluster has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopiedFile {
@@ -42,6 +44,19 @@ impl CopiedFile {
     /// Whether this machine has the file with the same content.
     pub fn is_present(&self) -> bool {
         self.path.is_file() && std::fs::read(&self.path).is_ok_and(|content| content == self.content)
+    }
+
+    /// Where this process writes the content, before the file gets its name.
+    pub fn draft(&self) -> PathBuf {
+        self.path.with_added_extension(format!("{DRAFT_EXTENSION}{}", std::process::id()))
+    }
+
+    /// Whether `path` is the [`draft`](Self::draft) of any process. A killed one leaves it behind.
+    pub fn has_draft_at(&self, path: &Path) -> bool {
+        let extension = path.extension().and_then(|extension| extension.to_str());
+        let process = extension.and_then(|extension| extension.strip_prefix(DRAFT_EXTENSION));
+
+        process.is_some_and(|process| process.parse::<u32>().is_ok()) && path.with_extension("") == self.path
     }
 
     /// Whether the path is below `directory`, with no symbolic link on the way.
@@ -120,8 +135,8 @@ impl ComposeInputs for SavedInputs<'_> {
     }
 }
 
-/// Whether a directory is missing, or has only what a recovery of this project puts there: its `data` paths and `files`.
-/// Any other directory, such as /etc, gets no file unasked.
+/// Whether a directory is missing, or has only what a recovery of this project puts there: its `data` paths and `files`,
+/// also half written. Any other directory, such as /etc, gets no file unasked.
 pub fn has_only(directory: &Path, data: &[PathBuf], files: &[CopiedFile]) -> bool {
     let entries = match directory.read_dir() {
         Ok(entries) => entries,
@@ -132,6 +147,9 @@ pub fn has_only(directory: &Path, data: &[PathBuf], files: &[CopiedFile]) -> boo
         path.ends_with(RESTORE_DIRECTORY)
             || data.iter().any(|own| own.starts_with(&path))
             || files.iter().any(|file| file.path.starts_with(&path) && file.is_present())
+            || files.iter().any(|file| file.has_draft_at(&path))
+            || (files.iter().any(|file| file.path.starts_with(&path) && file.is_inside(directory))
+                && has_only(&path, data, files))
     };
     entries.into_iter().all(|entry| entry.is_ok_and(|entry| is_own(entry.path())))
 }
@@ -196,5 +214,23 @@ mod tests {
             fs::write(directory.join(".env"), content).expect("written");
             assert_eq!(has_only(&directory, &data, &[file(".env")]), is_own, "{content}");
         }
+    }
+
+    #[test]
+    fn the_leftovers_of_a_killed_recovery_do_not_keep_the_next_one_out() {
+        let top = tempfile::tempdir().expect("a directory");
+        let file = |name: &str| CopiedFile { path: top.path().join(name), content: b"a".into(), mode: 0, owner: None };
+        let files = [file(".env"), file("conf/app.conf")];
+
+        fs::create_dir(top.path().join("conf")).expect("made");
+        assert!(has_only(top.path(), &[], &files));
+
+        for file in &files {
+            fs::write(file.draft(), "").expect("written");
+        }
+        assert!(has_only(top.path(), &[], &files));
+
+        fs::write(top.path().join("conf/other.recovering-1"), "").expect("written");
+        assert!(!has_only(top.path(), &[], &files));
     }
 }
