@@ -1,6 +1,7 @@
 //! Generates the nftables table that enforces NetworkPolicies, and the commands that change it. The table sees the
 //! first packet of each connection that the node forwards from or to one of its pods, after a Service has chosen the
-//! backend. Connections between a pod and its own node pass, except from a Compose pod without external connectivity.
+//! backend. Connections between a pod and its own node pass, except from a Compose pod without external connectivity,
+//! and to a pod in the trial of an update.
 //!
 //! Each direction has a base chain, so `accept` ends the evaluation of that direction only. The base chain jumps to the
 //! list of policies, and from there to the chains of the pod's policies. These test the peers of each rule, and jump to
@@ -22,14 +23,20 @@ use sha2::{Digest as _, Sha256};
 use super::Isolation;
 use super::matches::{self, PORT_FIELDS};
 use super::transaction::{Contents, SetKind, Transaction};
+use crate::sleep::{PROBE_MARK, PROBE_MASK};
 use crate::{DNS_PORT, firewall};
 
 /// The chains that are attached to hooks.
-pub(super) const BASE_CHAINS: [&str; 3] = [Direction::Egress.chain(), Direction::Ingress.chain(), TO_NODE];
+pub(super) const BASE_CHAINS: [&str; 4] = [Direction::Egress.chain(), Direction::Ingress.chain(), TO_NODE, FROM_NODE];
 /// The base chain with the one rule for the pods in the set [`CONFINED`], which may not connect to their own node.
 const TO_NODE: &str = "to_node";
 const CONFINED: &str = "confined";
+/// The base chain with the one rule for the pods in the set [`CLOSED`], which only the node's probes may reach.
+const FROM_NODE: &str = "from_node";
+const CLOSED: &str = "closed";
 const RULES_PER_BASE_CHAIN: usize = 4;
+/// The rules of [`TO_NODE`] and [`FROM_NODE`].
+const NODE_RULES: usize = 2;
 /// The set that matches the packets of an isolated pod to itself.
 const TO_ITSELF: &str = "to_itself";
 
@@ -103,7 +110,7 @@ impl Table {
     }
 
     pub fn contents(&self) -> Contents<'_> {
-        let base_rules = if self.is_empty() { 0 } else { Direction::BOTH.len() * RULES_PER_BASE_CHAIN + 1 };
+        let base_rules = if self.is_empty() { 0 } else { Direction::BOTH.len() * RULES_PER_BASE_CHAIN + NODE_RULES };
         Contents {
             rule_count: base_rules + self.chains.values().map(Vec::len).sum::<usize>(),
             sets: self.sets.iter().map(|(name, set)| (name.as_str(), set.kind, &*set.members)).collect(),
@@ -143,6 +150,7 @@ impl Table {
 
         self.extend_set(TO_ITSELF, SetKind::AddressPair, []);
         self.extend_set(CONFINED, SetKind::Address, []);
+        self.extend_set(CLOSED, SetKind::Address, []);
         for direction in Direction::BOTH {
             self.extend_set(&direction.isolated_set(), SetKind::Address, []);
             self.chains.insert(direction.policy_list(), Vec::new());
@@ -196,6 +204,8 @@ impl Table {
     /// other policies, and leaves the peers' connections to them.
     pub fn close(&mut self, policy: &SelectingPolicy, pods: &[Selected], set: &PolicySet) {
         self.add_base();
+        self.extend_set(CLOSED, SetKind::Address, pods.iter().map(|pod| Member::at(pod.address)));
+
         let mut lines = Vec::new();
         for rule in &policy.ingress {
             let peers = self.group(SetKind::Address, rule.peer_group, pods, set);
@@ -274,7 +284,7 @@ impl Table {
             for direction in Direction::BOTH {
                 add_base_chain(direction, name, bridge, &mut out.commands);
             }
-            add_node_chain(name, bridge, &mut out.commands);
+            add_node_chains(name, bridge, &mut out.commands);
         }
 
         // The kernel deletes only a set that no rule refers to.
@@ -321,11 +331,17 @@ impl Table {
     }
 }
 
-fn add_node_chain(name: &str, bridge: &str, out: &mut String) {
+fn add_node_chains(name: &str, bridge: &str, out: &mut String) {
     let _ = writeln!(out, "add chain ip {name} {TO_NODE} {{ type filter hook input priority 0; policy accept; }}");
     let _ = writeln!(
         out,
         "add rule ip {name} {TO_NODE} iifname \"{bridge}\" ip saddr @{CONFINED} ct state new th dport != {DNS_PORT} drop"
+    );
+
+    let _ = writeln!(out, "add chain ip {name} {FROM_NODE} {{ type filter hook output priority 0; policy accept; }}");
+    let _ = writeln!(
+        out,
+        "add rule ip {name} {FROM_NODE} ip daddr @{CLOSED} ct state new meta mark & {PROBE_MASK} != {PROBE_MARK} drop"
     );
 }
 

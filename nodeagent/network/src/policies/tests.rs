@@ -10,9 +10,11 @@ use minipod_proto::v1::selecting_policy::{Block, Port, Rule};
 use minipod_proto::v1::{
     Container, ContainerPort, LabelSelector, NetworkRules, ObjectMeta, Pod, PolicyChanges, SelectingPolicy,
 };
+use nix::sys::socket::{setsockopt, sockopt};
 
 use super::known::MAX_UNUSED_POLICIES;
 use super::*;
+use crate::sleep::PROBE_MARK;
 use crate::tests::{ip_output, netns, on_a_node, open, wait_until, without_nft};
 use crate::{Cidr, Netns, Network, PortMapping, Protocol};
 
@@ -477,6 +479,15 @@ fn the_policy_of_a_trial_overrides_the_others_and_allows_nothing_by_itself() {
             node.expect(A, B, 81, from_a_to_81);
             node.expect(C, B, 80, from_c);
             node.expect(B, C, 80, true);
+
+            let receiver = node.socket(B, ip(B).into(), 80);
+            for (mark, arrives) in [(0, from_c), (PROBE_MARK, true)] {
+                let sender = UdpSocket::bind("0.0.0.0:0").expect("bound");
+                setsockopt(&sender, sockopt::Mark, &mark).expect("marked");
+                // The kernel tells a local sender that a rule has dropped its packet.
+                assert_eq!(sender.send_to(b"x", (ip(B), 80)).is_ok(), arrives, "from the node, with the mark {mark}");
+                expect_packet(&receiver, arrives, "from the node");
+            }
         }
     });
 }

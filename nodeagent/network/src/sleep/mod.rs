@@ -21,5 +21,6 @@ mod table;
 pub use clients::activity_of;
 pub use ignored::{IgnoreRules, IgnoredTraffic};
 pub use probes::PROBE_MARK;
+pub(crate) use probes::PROBE_MASK;
 pub use queue::{Packet, PacketQueue, PacketStage, PacketVerdict};
 pub use table::{PodActivity, SleepRules, WatchedPods};

@@ -12,7 +12,7 @@ use crate::host_firewall::SERVICE_MARK;
 /// The packet and connection mark bit for probes.
 pub const PROBE_MARK: u32 = 0x1000;
 /// The bits that are compared. Some software adds higher ones to every packet, and a probe may call a Service.
-pub(super) const PROBE_MASK: u32 = 0xffff & !SERVICE_MARK;
+pub(crate) const PROBE_MASK: u32 = 0xffff & !SERVICE_MARK;
 
 /// Like [`conntrack::for_open_connections`], without those of probes.
 pub(super) fn for_connections_of_clients(mut visit: impl FnMut(SocketAddrV4, SocketAddrV4)) -> io::Result<()> {
