@@ -347,6 +347,19 @@ async fn the_files_of_a_project_do_not_wait_for_its_pods() {
 }
 
 #[tokio::test]
+async fn a_vanished_folder_comes_from_the_newest_backup_that_has_it() {
+    let fake = cluster(&[("web", "")], &[]).await;
+    for (name, sequence, paths) in [("third", 1, "/srv/db /srv/files"), ("fourth", 2, "/srv/db")] {
+        let host_paths = paths.split(' ').map(str::to_owned).collect();
+        let claims = vec![backup_summary::Claim { name: "web".into(), sequence, host_paths, ..Default::default() }];
+        fake.put_backup(BackupSummary { name: name.into(), claims, ..Default::default() }, Vec::new());
+    }
+
+    assert_eq!(restore(&fake, "latest --path /srv/files/a.jpg").await.1, "web<third");
+    assert_eq!(restore(&fake, "latest --path /srv/db").await.1, "web<fourth");
+}
+
+#[tokio::test]
 async fn a_path_that_no_volume_has_leads_to_the_saved_files_of_a_project() {
     let fake = cluster(&[], &[]).await;
     let advice = "minictl compose -p default data recover";

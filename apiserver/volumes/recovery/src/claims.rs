@@ -45,7 +45,7 @@ pub(crate) fn assess(context: &Context<'_>, app: &App, claim: &Claim) -> Part {
     } else if data.awaits_restore {
         part.gaps.push(awaited_restore(claim));
     } else if has_data(app, claim, &data) {
-        add_copies(context, &need, claim, &data, &mut part);
+        add_copies(context, app, &need, claim, &data, &mut part);
     }
 
     part
@@ -79,7 +79,7 @@ fn has_data(app: &App, claim: &Claim, data: &DataRecord) -> bool {
     claim.node().is_some() && (is_made || users.any(|pod| pod.node_name().is_some() && !pod.uid().is_empty()))
 }
 
-fn add_copies(context: &Context<'_>, need: &Need<'_>, claim: &Claim, data: &DataRecord, part: &mut Part) {
+fn add_copies(context: &Context<'_>, app: &App, need: &Need<'_>, claim: &Claim, data: &DataRecord, part: &mut Part) {
     part.copies = context.backups(need);
     let has_backup = !part.copies.is_empty();
 
@@ -90,7 +90,7 @@ fn add_copies(context: &Context<'_>, need: &Need<'_>, claim: &Claim, data: &Data
     }
 
     if part.copies.is_empty() {
-        part.gaps.push(missing_copy(context, need, claim, data));
+        part.gaps.push(missing_copy(context, app, need, claim, data));
     } else if need.node.is_none() {
         let restore = restore_command(claim, &part.copies[0]);
         part.gaps.extend(context.last_copy(need, &part.copies, restore));
@@ -123,11 +123,12 @@ fn standby_copy(context: &Context<'_>, data: &DataRecord) -> Option<RecoveryCopy
     })
 }
 
-fn missing_copy(context: &Context<'_>, need: &Need<'_>, claim: &Claim, data: &DataRecord) -> Gap {
+fn missing_copy(context: &Context<'_>, app: &App, need: &Need<'_>, claim: &Claim, data: &DataRecord) -> Gap {
     let mut gap = context.missing_backup(need);
 
-    let may_move =
-        data.host_paths.is_none() && need.node.is_some_and(|node| context.has_schedulable_node_besides(node));
+    // Host paths keep the other volumes of their app on their node.
+    let has_host_paths = app.claims.iter().any(|claim| matches!(claim.host_paths(), Ok(Some(_))));
+    let may_move = !has_host_paths && need.node.is_some_and(|node| context.has_schedulable_node_besides(node));
     if gap.reason == GapReason::BackupOnSameMachine && may_move && context.destination_for(need).is_none() {
         gap.commands = vec![minictl(&["volume", "move", claim.name(), "-n", claim.namespace()])];
     }

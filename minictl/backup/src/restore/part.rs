@@ -43,7 +43,13 @@ impl RestoreRun<'_> {
             return Err(CliError::usage(message, "for the whole PVC, omit --path"));
         };
 
-        let source = self.source(&all, claim).ok_or_else(|| no_copy(&all, named, claim))?;
+        // A folder that has vanished is missing from the newest backups.
+        let mut candidates = all.clone();
+        if chosen.is_empty() {
+            candidates.retain(|backup| claim_with(std::slice::from_ref(backup), Path::new(path)) == Some(claim));
+        }
+
+        let source = self.source(&candidates, claim).ok_or_else(|| no_copy(&all, named, claim))?;
         if !source.copy.excluded.is_empty() {
             print_warning!(
                 "the backup lacks the paths that its plan has left out: {}",
