@@ -339,6 +339,23 @@ async fn start_db(fake: &Fake, dir: &TempDir) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn down_does_not_interrupt_the_trial_of_an_update() {
+    let fake = fake().await;
+    let dir = project("services: {db: {image: postgres}}");
+    start_db(&fake, &dir).await;
+
+    let uid = deployment(&fake, "db")["metadata"]["uid"].as_str().unwrap_or_default().to_owned();
+    for (phase, stays) in [("Testing", true), ("Open", false)] {
+        let record = json!({"uid": uid, "pending": {"trial": {"phase": phase}}}).to_string();
+        change(&fake, "db", json!({"metadata": {"annotations": {"minipod.dev/update-record": record}}})).await;
+
+        let ran = compose(&fake, &dir, "down").await;
+        assert_eq!(ran.stderr.contains("is in an automatic update"), stays, "{}", ran.stderr);
+        assert_eq!(has(&fake, Kind::Deployment, "db"), stays);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn down_spares_other_files_and_keeps_the_schedule_while_data_stays() {
     let fake = fake().await;
     let dir = project(WITH_BACKUP);

@@ -1,18 +1,20 @@
 //! Restarts the workloads that ask for it after an update has restarted one of their dependencies, as Compose's
 //! `depends_on` with `restart: true` does.
 
+use std::collections::BTreeSet;
+
 use minipod_api_types::{
     image_updates::ImageUpdate,
     update_trial::{Dependency, TrialPhase},
 };
-use minipod_proto::{Kind, Resource};
+use minipod_proto::{Kind, Resource, v1::ObjectMeta};
 
 use super::{
     dependencies,
     subject::{RolloutState, UpdateSubject},
 };
 use crate::{
-    ControllerPlan, PlanContext,
+    ControllerPlan, PlanContext, SharedObject,
     owner::{created_ms, top_workload},
     pods,
 };
@@ -43,11 +45,10 @@ pub(super) fn restart(
     };
 
     let planned = plan.writes.len();
-    let workloads = dependencies::KINDS.into_iter().flat_map(|kind| view.list(kind, namespace));
-    for dependent in workloads.filter(|workload| !restarted.contains(&workload.meta().name.as_str())) {
-        let causes = Dependency::all_of(dependent.meta()).filter(|entry| entry.restart);
-        let new_pods =
-            causes.filter(|entry| restarted.contains(&entry.workload)).flat_map(|entry| pods_of(entry.workload));
+    let workloads = Vec::from_iter(dependencies::KINDS.into_iter().flat_map(|kind| view.list(kind, namespace)));
+    for dependent in workloads.iter().filter(|workload| !restarted.contains(&workload.meta().name.as_str())) {
+        let causes = restarts_with(dependent.meta(), &workloads);
+        let new_pods = causes.into_iter().filter(|name| restarted.contains(name)).flat_map(pods_of);
 
         // A time from a clock that was ahead would restart each replacement too.
         let ready_ms = new_pods.filter(|(_, pod)| pods::is_ready(pod)).map(|(pod, _)| created_ms(pod));
@@ -59,4 +60,16 @@ pub(super) fn restart(
     }
 
     plan.writes.len() > planned
+}
+
+/// The names of the workloads whose restart restarts this one, directly or through others.
+fn restarts_with<'a>(dependent: &'a ObjectMeta, workloads: &'a [SharedObject]) -> BTreeSet<&'a str> {
+    let mut found = BTreeSet::new();
+    let mut unvisited = vec![dependent];
+    while let Some(meta) = unvisited.pop() {
+        for entry in Dependency::all_of(meta).filter(|entry| entry.restart && found.insert(entry.workload)) {
+            unvisited.extend(workloads.iter().map(|other| other.meta()).find(|other| other.name == entry.workload));
+        }
+    }
+    found
 }

@@ -242,6 +242,11 @@ impl RunPlanner<'_> {
 
         self.plan.events.push(("ImageUpdateStarted", format!("updating {}", update.summary())));
         self.record.pending = Some(ImageUpdate { step: UpdateStep::RollingOut, backups, ..update });
+
+        // The problem of an earlier failure ends, so that a new one gets an alert of its own.
+        if let Some(earlier) = &mut self.record.last_result {
+            earlier.is_unresolved = false;
+        }
         self.record.last_run = None;
         self.record.last_run_failed = false;
         Ok(())

@@ -74,8 +74,11 @@ fn remedy(kind: Kind, meta: &ObjectMeta, update: &ImageUpdate) -> String {
 
 #[cfg(test)]
 mod tests {
-    use minipod_api_types::image_updates::UpdateResult;
-    use minipod_proto::annotation_record::AnnotationRecord;
+    use minipod_api_types::{
+        image_updates::{UpdateBackup, UpdateResult},
+        update_trial::Trial,
+    };
+    use minipod_proto::{annotation_record::AnnotationRecord, v1::Time};
 
     use super::*;
 
@@ -86,5 +89,23 @@ mod tests {
         UpdateRecord { last_result: Some(result), ..UpdateRecord::default() }.write(&mut meta);
 
         assert_eq!(of_record(Kind::Sidecar, &meta)[0].problem.remedy, "run minictl rollout undo sidecar/logs -n shop");
+    }
+
+    #[test]
+    fn a_held_update_has_one_command_and_its_loss_and_a_returned_one_needs_no_restore() {
+        let time = Some(Time::from_unix(1_800_000_000, 0));
+        let backup = UpdateBackup { namespace: "shop".into(), destination: "nas".into(), name: "b".into(), time };
+        let mut update = ImageUpdate { backups: vec![backup], ..ImageUpdate::default() };
+        let mut meta = ObjectMeta { name: "web".into(), namespace: "shop".into(), ..ObjectMeta::default() };
+        GuardVerdict { phase: RolloutPhase::Held, ..GuardVerdict::default() }.write(&mut meta);
+
+        assert_eq!(
+            remedy(Kind::Deployment, &meta, &update),
+            "to return to the old version and its data, run minictl backup restore b --from nas --overwrite -n shop; \
+             that loses all writes to the volumes of namespace shop since 2027-01-15T08:00:00Z"
+        );
+
+        update.trial = Some(Trial { has_returned: true, ..Trial::default() });
+        assert!(!remedy(Kind::Deployment, &meta, &update).contains("restore"));
     }
 }

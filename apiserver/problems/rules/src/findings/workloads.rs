@@ -1,6 +1,8 @@
 //! The bad states in the status of a long-running workload: a failed rollout, rejected pods, or no ready pod.
 
-use minipod_api_types::{DaemonSet, Deployment, ReplicaSet, ReplicationController, SharedObject, StatefulSet};
+use minipod_api_types::{
+    DaemonSet, Deployment, ReplicaSet, ReplicationController, SharedObject, StatefulSet, image_updates::UpdateRecord,
+};
 use minipod_decisions::{owner::StoredDocument, sleep};
 use minipod_proto::{
     Kind,
@@ -52,6 +54,12 @@ pub(super) fn of_workload(stored: &StoredDocument, subject: &ProblemObject) -> V
 fn of_rollout(stored: &StoredDocument, subject: &ProblemObject) -> Option<Finding> {
     let deployment = stored.object.content::<Deployment>()?;
     if deployment.status.observed_generation < stored.meta().generation {
+        return None;
+    }
+
+    // A trial repairs its failure by itself, and then reports it.
+    if UpdateRecord::of(stored.meta()).is_ok_and(|record| record.is_some_and(|record| record.closed_trial().is_some()))
+    {
         return None;
     }
 

@@ -67,3 +67,22 @@ fn turning_updates_on_changes_no_pod() {
     assert_eq!(pods("").len(), 1);
     assert_eq!(pods(""), pods("update: {schedule: '@daily'}"));
 }
+
+#[test]
+fn only_a_project_with_updates_states_its_dependencies() {
+    let services = "
+services:
+  web: {image: a, depends_on: {my_db: {condition: service_started, restart: true}, cache: {condition: service_started}}}
+  my_db: {image: b}
+  vpn: {image: c}
+  cache: {image: d, network_mode: 'service:vpn'}
+";
+    let stated = |text: &str| {
+        let plan = plan_with(text, &ClusterFacts::default()).expect("a plan");
+        let annotations = plan.objects.iter().map(|planned| &planned.object.meta().annotations);
+        Vec::from_iter(annotations.filter_map(|annotations| annotations.get("minipod.dev/depends-on").cloned()))
+    };
+
+    assert_eq!(stated(&format!("x-minipod: {{update: {{schedule: '@daily'}}}}{services}")), ["my-db=restart,vpn"]);
+    assert_eq!(stated(services), [""; 0]);
+}

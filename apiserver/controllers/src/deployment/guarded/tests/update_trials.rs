@@ -226,7 +226,9 @@ fn a_version_that_fails_before_its_first_client_is_undone_with_the_data_that_it_
         let result = app.world.update_result();
         assert!(result.is_unresolved && result.message().contains("back on its old version and data"), "{result:?}");
 
-        app.update_to("good-2").run(100).assert_serves("good-2");
+        app.update_to("good-2").run_until(TrialPhase::Testing);
+        assert!(!app.world.update_result().is_unresolved, "a second failure needs a new alert");
+        app.run(100).assert_serves("good-2");
     }
 }
 
@@ -257,7 +259,8 @@ fn a_version_that_has_had_clients_is_held_although_it_has_no_volume() {
 
 #[test]
 fn anything_else_that_may_have_written_keeps_the_data_from_returning() {
-    let disturbances: [(&str, fn(&mut App)); 5] = [
+    type Disturbance = fn(&mut App);
+    let disturbances: [(&str, Disturbance); 5] = [
         ("was deleted", |app| {
             app.world.cluster.delete("NetworkPolicy minipod.update-trial");
         }),
@@ -356,12 +359,14 @@ fn a_dependent_restarts_once_and_only_if_it_asks() {
         let mut app = App::new(container);
         app.world.cluster.add(&workload("proxy", "minipod.dev/depends-on: a=restart", "emptyDir: {}"));
         app.world.cluster.add(&workload("worker", "minipod.dev/depends-on: a", "emptyDir: {}"));
-        let [proxy, worker] = ["proxy", "worker"].map(|name| app.uids_of(name));
+        app.world.cluster.add(&workload("edge", "minipod.dev/depends-on: proxy=restart", "emptyDir: {}"));
+        let [proxy, edge, worker] = ["proxy", "edge", "worker"].map(|name| app.uids_of(name));
         let created = app.run(30).world.cluster.created(Kind::Pod);
 
         app.update_to("good-2").run(200).assert_serves("good-2");
         assert_ne!(app.uids_of("proxy"), proxy);
+        assert_ne!(app.uids_of("edge"), edge);
         assert_eq!(app.uids_of("worker"), worker);
-        assert_eq!(app.world.cluster.created(Kind::Pod) - created, if container == CLIENT { 3 } else { 2 });
+        assert_eq!(app.world.cluster.created(Kind::Pod) - created, if container == CLIENT { 4 } else { 3 });
     }
 }
