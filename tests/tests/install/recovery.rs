@@ -160,18 +160,20 @@ mod long {
     }
 
     /// Runs `$1` until it prints a line that no earlier run has printed, apart from numbers. It then kills minictl and
-    /// the main process of the unit `$2`, if one is named, and starts over. Prints the line of each kill.
-    const KILL_AT_EACH_STEP: &str = r#"kill_at_each_step() {
-        echo >seen
-        while :; do
-            exec 3< <(exec $1 2>&1); command=$!
-            while read -r line <&3 && grep -qxF -- "${line//[0-9]/}" seen; do :; done
-            [ -n "$line" ] || return 0
-            kill -KILL $command 2>/dev/null || true
-            [ -z "$2" ] || systemctl kill --kill-whom=main --signal=KILL $2 2>/dev/null || true
-            wait $command || true
-            echo "${line//[0-9]/}" | tee -a seen
-        done
+    /// the main process of the unit `$2`, if one is named, and prints that line. Without such a line, it prints nothing.
+    const KILL_AT_NEXT_STEP: &str = r#"kill_at_next_step() {
+        echo >>seen
+        exec 3< <(exec $1 2>&1); command=$!
+        while read -r line <&3 && grep -qxF -- "${line//[0-9]/}" seen; do :; done
+        [ -n "$line" ] || return 0
+
+        kill -KILL $command 2>/dev/null || true
+        if [ -n "$2" ] && systemctl is-active --quiet $2; then
+            systemctl kill --kill-whom=main --signal=KILL $2
+            systemctl restart $2
+            until minictl get nodes >/dev/null 2>&1; do sleep 0.5; done
+        fi
+        echo "${line//[0-9]/}" | tee -a seen
     }"#;
 
     #[test]
@@ -205,9 +207,11 @@ mod long {
                 new.run("test ! -e /var/lib/minipod/store/pki && test ! -e /srv/shop");
             }
 
-            let steps = new.run(&format!("{KILL_AT_EACH_STEP}; kill_at_each_step '{recover} /mnt/backups' '{victim}'"));
+            let round = format!("{KILL_AT_NEXT_STEP}; kill_at_next_step '{recover} /mnt/backups' '{victim}'");
+            let rounds = std::iter::repeat_with(|| new.run(&round));
+            let steps: String = rounds.take_while(|step| !step.is_empty()).collect();
             eprintln!("killed minictl and {victim:?} after:\n{steps}");
-            assert!(steps.lines().count() > 3, "{steps}");
+            assert!(steps.contains("deployment/app"), "{steps}");
 
             new.run(&format!("{recover} /mnt/backups"));
             let read = "read rows </data/rows; read key </run/secrets/key; echo $WORD $rows $key";

@@ -31,7 +31,7 @@ const PORT: u16 = 8080;
 const NEW_MACHINE: u8 = 1;
 /// How many writes the app must acknowledge between two steps.
 const WRITES_PER_STEP: usize = 10;
-/// A run may start three minutes after the tag has moved, and a version that never gets ready has several more.
+/// A run may start three minutes after the tag has moved, and then needs two backups.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// The file that a bad version leaves in its data, once it has done its damage.
 const DAMAGE_MARKER: &str = "damaged-by-the-bad-version";
@@ -60,6 +60,9 @@ async fn run_journey(app: &'static RealApp) {
     project.until_updated();
     uploads.assert_complete("after the good update");
 
+    // Otherwise a version that never gets healthy has six minutes.
+    let patch = "{spec: {progressDeadlineSeconds: 60}}";
+    project.run(&format!("minictl patch deployment app -n {} -p '{patch}'", project.name));
     project.publisher.publish("bad");
     project.until_damaged(&cluster);
     project.until_updated();
