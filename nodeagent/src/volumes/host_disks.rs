@@ -1,5 +1,6 @@
 //! Remembers which file system holds each host path that pods write to. The mount point of a disk that is not mounted
-//! is an empty directory, and a database must not start on it.
+//! is an empty directory, and a database must not start on it. Nor does a Compose service get a new directory in the
+//! place of one that has disappeared.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -9,6 +10,7 @@ use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_fs::{FileError, file_error, mountinfo};
 use minipod_proto::Resource;
 use minipod_proto::host_paths::RESTORE_DIRECTORY;
+use minipod_proto::network_names::PROJECT_LABEL;
 use minipod_proto::v1::Pod;
 use minipod_volume_binding::writers::{Storage, written_by};
 use serde::{Deserialize, Serialize};
@@ -21,6 +23,8 @@ pub const ACCEPT_DISK: &str = "minipod.dev/accept-disk";
 const BY_UUID: &str = "/dev/disk/by-uuid";
 /// These derive the id that `statvfs` reports from their UUID. That serves where udev does not run, as in a container.
 const ID_FROM_UUID: [&[u8]; 2] = [b"ext4", b"btrfs"];
+/// Many systems empty this directory at each boot, even if it is on a disk.
+const CLEARED_AT_BOOT: &str = "/tmp";
 /// These are empty after each boot.
 const MEMORY_FILE_SYSTEMS: [&[u8]; 3] = [b"tmpfs", b"ramfs", b"devtmpfs"];
 
@@ -43,6 +47,13 @@ pub enum HostDiskError {
         /// Continues the message.
         advice: String,
     },
+    /// The directory of a Compose service is missing from its file system.
+    #[error(
+        "the host path {} is gone, and the service would start without its data: move it back, or restore a backup. To \
+         start empty, create it with mkdir",
+        .0.display()
+    )]
+    Vanished(PathBuf),
     /// A restore would write below the mount point of a disk that is not mounted.
     #[error(
         "the host path {} was on a disk at {}, which is not mounted: mount it, or a new one. To restore without that \
@@ -69,6 +80,9 @@ struct DiskRecord {
     /// `UUID=…`, or else `TYPE:ID` or `TYPE:SOURCE`.
     file_system: String,
     mount_point: PathBuf,
+    /// Whether a Compose service has used the path, so that it is not created again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_guarded: bool,
 }
 
 /// The directory of the records.
@@ -81,12 +95,31 @@ impl HostDisks {
     /// # Errors
     /// When the pod must wait.
     pub fn check_pod(&self, pod: &Pod, dirs: &KubeletDirs) -> Result<(), HostDiskError> {
-        for (_, storage) in written_by(pod) {
-            if let Storage::HostPath(path) = storage {
-                self.check_for_pod(pod, &dirs.on_machine(Path::new(path)))?;
+        for (volume, storage) in written_by(pod) {
+            let Storage::HostPath(path) = storage else { continue };
+            let path = dirs.on_machine(Path::new(path));
+            self.check_for_pod(pod, &path)?;
+
+            if pod.meta().labels.contains_key(PROJECT_LABEL) && is_created_on_demand(pod, volume) {
+                self.guard(&path)?;
             }
         }
 
+        Ok(())
+    }
+
+    /// Fails if a recorded path has existed at an earlier call, and is missing now.
+    fn guard(&self, path: &Path) -> Result<(), HostDiskError> {
+        if path.starts_with(CLEARED_AT_BOOT) {
+            return Ok(());
+        }
+
+        let Some(record) = read_record(&self.file_of(path)) else { return Ok(()) };
+        match (record.is_guarded, path.try_exists().unwrap_or(true)) {
+            (true, false) => return Err(HostDiskError::Vanished(path.to_owned())),
+            (false, true) => self.store(path, Some(&DiskRecord { is_guarded: true, ..record })),
+            _ => {}
+        }
         Ok(())
     }
 
@@ -125,12 +158,16 @@ impl HostDisks {
             _ => {}
         }
 
-        let record = (!is_in_memory).then(|| DiskRecord { path: path.to_owned(), file_system: found, mount_point });
-        // A full or failed data disk must not keep a pod from its own disk. The next start tries again.
-        if let Err(error) = self.write(&file, record.as_ref()) {
+        let record = DiskRecord { path: path.to_owned(), file_system: found, mount_point, is_guarded: false };
+        self.store(path, (!is_in_memory).then_some(&record));
+        Ok(())
+    }
+
+    /// A full or failed data disk must not keep a pod from its own disk. The next start tries again.
+    fn store(&self, path: &Path, record: Option<&DiskRecord>) {
+        if let Err(error) = self.write(&self.file_of(path), record) {
             tracing::warn!(%error, path = %path.display(), "the file system of a host path is not recorded");
         }
-        Ok(())
     }
 
     /// Checks a path that a restore is about to fill. That may be on a new disk in the place of the old one.
@@ -147,15 +184,15 @@ impl HostDisks {
         Ok(())
     }
 
-    /// The recorded paths. Forgets those that somebody has deleted from their file system.
+    /// The recorded paths. Forgets those that somebody has deleted from their file system, unless they are guarded.
     #[must_use]
     pub fn prune(&self) -> Vec<PathBuf> {
         let mut paths = Vec::new();
         for entry in std::fs::read_dir(&self.0).into_iter().flatten().flatten() {
-            let Some(DiskRecord { path, file_system, .. }) = read_record(&entry.path()) else { continue };
+            let Some(DiskRecord { path, file_system, is_guarded, .. }) = read_record(&entry.path()) else { continue };
             let is_mounted = || FileSystem::of(&path).ok().flatten().is_some_and(|found| found.name == file_system);
 
-            if !path.try_exists().unwrap_or(true) && is_mounted() {
+            if !is_guarded && !path.try_exists().unwrap_or(true) && is_mounted() {
                 let _ = std::fs::remove_file(entry.path());
             } else {
                 paths.push(path);
@@ -182,6 +219,12 @@ impl HostDisks {
             Fsync::ContentAndName,
         )
     }
+}
+
+fn is_created_on_demand(pod: &Pod, volume: &str) -> bool {
+    let source =
+        pod.spec().volumes.iter().find(|other| other.name == volume).and_then(|found| found.host_path.as_ref());
+    source.is_some_and(|source| matches!(source.r#type.as_str(), "" | "DirectoryOrCreate"))
 }
 
 fn read_record(file: &Path) -> Option<DiskRecord> {
@@ -253,8 +296,12 @@ mod tests {
     fn moved(dir: &Path) -> (HostDisks, PathBuf) {
         let disks = HostDisks(dir.join("records"));
         let path = dir.join("mount/data");
-        let record =
-            DiskRecord { path: path.clone(), file_system: "UUID=old".to_owned(), mount_point: dir.join("mount") };
+        let record = DiskRecord {
+            path: path.clone(),
+            file_system: "UUID=old".to_owned(),
+            mount_point: dir.join("mount"),
+            is_guarded: false,
+        };
 
         disks.write(&disks.file_of(&path), Some(&record)).expect("recorded");
         (disks, path)
@@ -291,13 +338,33 @@ mod tests {
     }
 
     #[test]
+    fn a_guarded_path_is_created_only_once() {
+        let dir = tempfile::tempdir_in("/var/tmp").expect("a directory");
+        let disks = HostDisks(dir.path().join("records"));
+        let path = dir.path().join("data");
+        let start = || disks.check(&path, "").and_then(|()| disks.guard(&path));
+
+        start().and_then(|()| start()).expect("it has never existed");
+        std::fs::create_dir(&path).expect("created");
+        start().expect("it exists");
+
+        std::fs::rename(&path, dir.path().join("away")).expect("renamed");
+        assert_eq!(disks.prune(), std::slice::from_ref(&path));
+        assert!(matches!(start(), Err(HostDiskError::Vanished(_))));
+
+        std::fs::create_dir(&path).expect("created");
+        start().expect("its owner wants to start empty");
+    }
+
+    #[test]
     fn a_restore_takes_a_new_disk_but_not_the_bare_mount_point() {
         let dir = tempfile::tempdir().expect("a directory");
         let (disks, path) = moved(dir.path());
         assert!(matches!(disks.check_for_restore(&path), Err(HostDiskError::NotMounted { .. })));
 
         let mount_point = FileSystem::of(&path).expect("the mounts").expect("a file system").mount_point;
-        let replaced = DiskRecord { path: path.clone(), file_system: "UUID=old".to_owned(), mount_point };
+        let replaced =
+            DiskRecord { path: path.clone(), file_system: "UUID=old".to_owned(), mount_point, is_guarded: false };
         disks.write(&disks.file_of(&path), Some(&replaced)).expect("recorded");
         disks.check_for_restore(&path).expect("another disk is in its place");
     }
