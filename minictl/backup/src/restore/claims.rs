@@ -331,10 +331,19 @@ impl<'a> NamespaceClaims<'a> {
         if !copy.excluded.is_empty() {
             warnings.push(format!("will lack the paths that the plan has left out: {}", copy.excluded.join(", ")));
         }
+
         // The paths of another namespace have another root.
-        if let Some(present) = existing.map(PersistentVolumeClaim::host_paths).transpose()?.flatten()
-            && !self.is_test_restore()
-        {
+        let present = existing.map(PersistentVolumeClaim::host_paths).transpose()?.flatten();
+        let present = present.filter(|_| !self.is_test_restore());
+        for (path, earlier) in source.lost_paths(self.all) {
+            if present.as_ref().is_none_or(|present| present.covers(path)) {
+                warnings.push(format!(
+                    "gets no {path}, which backup {} lacks. To restore it, add --path to a restore of backup {earlier}",
+                    backup.name
+                ));
+            }
+        }
+        if let Some(present) = present {
             for path in copy.host_paths.iter().filter(|path| !present.covers(path)) {
                 warnings.push(format!("no longer stands for {path}, which is not restored. --into gets a copy"));
             }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_proto::data_kinds::newest_good_copy;
+use minipod_proto::host_paths::is_within;
 use minipod_proto::v1::{BackupSummary, backup_summary};
 
 /// A saved copy of a PVC, and the backup that contains it.
@@ -31,6 +32,17 @@ impl<'a> ClaimSource<'a> {
     /// The copies taken at the same instant, including this one.
     pub fn group(self) -> impl Iterator<Item = &'a backup_summary::Claim> {
         self.backup.claims.iter().filter(move |copy| copy.group == self.copy.group)
+    }
+
+    /// The host paths that an earlier copy has and this one lacks, each with the newest backup that has it.
+    pub fn lost_paths(self, all: &'a [BackupSummary]) -> BTreeMap<&'a str, &'a str> {
+        let earlier = all.iter().take_while(|backup| backup.name != self.backup.name);
+        let mut lost = BTreeMap::new();
+        for ClaimSource { backup, copy } in earlier.filter_map(|backup| ClaimSource::within(backup, &self.copy.name)) {
+            let is_lost = |path: &&String| !self.copy.host_paths.iter().any(|saved| is_within(path, saved));
+            lost.extend(copy.host_paths.iter().filter(is_lost).map(|path| (path.as_str(), backup.name.as_str())));
+        }
+        lost
     }
 
     /// A value that is equal for the copies of one group.
@@ -100,6 +112,17 @@ mod tests {
         }
 
         all
+    }
+
+    #[test]
+    fn a_folder_that_a_copy_lacks_is_found_in_the_newest_earlier_one() {
+        let mut all = backups("paths | paths | paths | paths");
+        for (backup, paths) in all.iter_mut().zip(["/a/x /b", "/a /b", "/a", "/a /c"]) {
+            backup.claims[0].host_paths = paths.split(' ').map(str::to_owned).collect();
+        }
+
+        let lost = |number: usize| ClaimSource::within(&all[number], "paths").expect("a copy").lost_paths(&all);
+        assert_eq!([lost(1), lost(2)], [BTreeMap::new(), [("/b", "1")].into()]);
     }
 
     #[test]
