@@ -40,7 +40,7 @@ mod together;
 mod verify;
 
 use std::{
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
 
@@ -146,7 +146,9 @@ async fn attempts(cluster: &Cluster, request: &ChangeRequest, status: &ChangeSta
             Err(error) => error,
         };
         tracing::info!(name = status.meta.name, reason = error.message(), "an attempt to change PVCs has failed");
-        failures += u32::from(error.kind == JobErrorKind::Retry || status.get().phase == Phase::Switching);
+        let has_paused = status.get().phase == Phase::Switching;
+        status.has_paused_in_vain.fetch_or(has_paused, Ordering::Relaxed);
+        failures += u32::from(error.kind == JobErrorKind::Retry || has_paused);
 
         // The transaction may have succeeded although its response was lost. The next attempt finds that out.
         let is_certain = cluster.registry().catch_up().await.is_ok() && !is_committed(cluster, request, status);
@@ -194,6 +196,9 @@ async fn attempt(cluster: &Cluster, request: &ChangeRequest, status: &ChangeStat
             return Err(JobError::wait("the pods of the PVC have changed".to_owned()));
         }
 
+        // The status of an earlier leader may lag behind its lock.
+        let was_locked = group.claims.iter().any(|claim| claim.record().hold.is_some());
+        status.has_paused_in_vain.fetch_or(was_locked, Ordering::Relaxed);
         switch::release(cluster, &group, request.is_promotion()).await?;
         let mut change = match Box::pin(begin::begin(cluster, request, status, group.clone())).await? {
             BeginOutcome::Change(change) => change,
@@ -269,6 +274,9 @@ async fn until_started(
         if is_complete
             && pods.iter().all(|pod| is_running(pod) || pod.node_name().is_none() && pods.iter().any(is_running))
         {
+            if status.has_paused_in_vain.load(Ordering::Relaxed) {
+                return format!("{done}; an interrupted attempt had stopped the pods before");
+            }
             if let Some(stopped) = stopped.filter(|it| it.pods > 0) {
                 let pause_ms = u64::try_from(stopped.since.elapsed().as_millis()).unwrap_or(0);
                 status.change(|progress| progress.pause_milliseconds = pause_ms);

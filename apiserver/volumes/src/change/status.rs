@@ -4,7 +4,7 @@
 use std::{
     sync::{
         Arc, Mutex, OnceLock,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -35,6 +35,8 @@ pub struct ChangeStatus {
     pub meta: ObjectMeta,
     /// The repository parts in which an attempt found corruption.
     pub suspect_parts: OnceLock<Vec<u8>>,
+    /// Whether an attempt has failed after it stopped the pods. The length of that pause is unknown.
+    pub has_paused_in_vain: AtomicBool,
     progress: Mutex<Progress>,
     changed: Notify,
     /// The progress of each running copy, in bytes.
@@ -44,7 +46,8 @@ pub struct ChangeStatus {
 impl ChangeStatus {
     pub fn new(kind: Kind, meta: ObjectMeta, stored: Progress) -> ChangeStatus {
         let (suspect_parts, changed, counters) = Default::default();
-        ChangeStatus { kind, meta, suspect_parts, progress: Mutex::new(stored), changed, counters }
+        let has_paused_in_vain = AtomicBool::new(stored.phase == Phase::Switching);
+        ChangeStatus { kind, meta, suspect_parts, has_paused_in_vain, progress: Mutex::new(stored), changed, counters }
     }
 
     /// Whether the API server created the object automatically for this cause, such as a drain.
