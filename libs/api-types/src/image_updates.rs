@@ -219,7 +219,7 @@ pub struct ImageUpdate {
     pub base: String,
     /// The images.
     pub changes: Vec<ImageChange>,
-    /// One backup for each namespace with writable volumes, once all are complete.
+    /// One backup for each namespace with writable volumes, once all are complete. A trial replaces it by its own.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backups: Vec<UpdateBackup>,
     /// Set once the app is closed for the update.
@@ -370,6 +370,9 @@ pub struct BackupPurpose {
     pub claim_uids: Vec<String>,
     /// The earlier backups that retention must not delete.
     pub protected: Vec<String>,
+    /// Whether the backup's instant must lie in the time for which the update's trial stops the app.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_stopped_app: bool,
 }
 
 impl AnnotationRecord for BackupPurpose {

@@ -52,6 +52,9 @@ pub struct Trial {
     pub members: Vec<TrialMember>,
     /// What returns after a failure.
     pub data: Vec<TrialData>,
+    /// Whether the backup of the stopped app is complete.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_saved: bool,
     /// How many items of `data` have been restored.
     pub restored: usize,
     /// Why the next one cannot be restored.
@@ -79,10 +82,12 @@ impl Trial {
 /// The phases of a [`Trial`], in order. The three after `Testing` follow only a failure.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TrialPhase {
-    /// The members' pods stop.
+    /// The app still serves, while a backup saves what has changed since the last one.
     #[default]
+    Preparing,
+    /// The members' pods stop.
     Stopping,
-    /// Their data is backed up.
+    /// Their nodes copy the remaining changes. The backup saves these during the next phases.
     Copying,
     /// The members run with the new version, and reach only each other.
     Testing,
@@ -97,10 +102,17 @@ pub enum TrialPhase {
 }
 
 impl TrialPhase {
+    /// Whether the pods from before the trial may still run and admit clients.
+    #[must_use]
+    pub fn has_old_pods(self) -> bool {
+        matches!(self, TrialPhase::Preparing | TrialPhase::Stopping)
+    }
+
     /// What happens, for users.
     #[must_use]
     pub fn activity(self) -> &'static str {
         match self {
+            TrialPhase::Preparing => "backing up the latest changes",
             TrialPhase::Stopping => "stopping the app",
             TrialPhase::Copying => "backing up the stopped app",
             TrialPhase::Testing => "clients wait until the new version is healthy",

@@ -5,7 +5,7 @@ use minipod_api_types::image_updates::{self, BACKUP_PURPOSE, BACKUP_TO, BackupPu
 use minipod_proto::{
     Kind,
     annotation_record::AnnotationRecord,
-    data_kinds::{self, BackupDestination, BackupPlan, Phase, PlanSpec},
+    data_kinds::{self, BackupDestination, BackupPlan, CaptureStage, Phase, PlanSpec},
     v1::ObjectMeta,
 };
 
@@ -33,10 +33,7 @@ pub(super) fn wanted_plans(
     let meta = subject.meta();
     let trial = record.closed_trial().map(|(_, trial)| trial);
 
-    // Retention goes by the plan's name, so it must not cover the backups of a former object with this name.
-    let suffix = hash_for_name(&meta.uid, 6) + if trial.is_some() { "-stopped" } else { "" };
-    let name = name_with_suffix(&format!("update-{}", meta.name.replace('.', "-")), &suffix, MAX_NAME_CHARS);
-
+    let name = plan_name(meta, trial.is_some());
     let claims = match trial {
         Some(trial) => volumes::claims_of_trial(&meta.namespace, trial, view),
         None => volumes::claims_of_app(subject, view)?,
@@ -49,6 +46,7 @@ pub(super) fn wanted_plans(
             update: record.pending.as_ref().map(|update| update.id.clone()).unwrap_or_default(),
             claim_uids: claims.values().cloned().collect(),
             protected: protected.map(|backup| backup.name.clone()).collect(),
+            is_of_stopped_app: trial.is_some(),
         };
         let annotations = [
             (BACKUP_PURPOSE.to_owned(), serde_json::json!(purpose).to_string()),
@@ -69,6 +67,47 @@ pub(super) fn wanted_plans(
     }
 
     Ok(plans)
+}
+
+/// Retention goes by the plan's name, so it must not cover the backups of a former object with this name.
+fn plan_name(subject: &ObjectMeta, is_of_stopped_app: bool) -> String {
+    let suffix = hash_for_name(&subject.uid, 6) + if is_of_stopped_app { "-stopped" } else { "" };
+    name_with_suffix(&format!("update-{}", subject.name.replace('.', "-")), &suffix, MAX_NAME_CHARS)
+}
+
+/// How far the backup of a trial is.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum TrialBackupState {
+    /// It has no running attempt that has reached a stage.
+    NotPrepared,
+    Running(CaptureStage),
+    Complete(UpdateBackup),
+}
+
+pub(super) fn of_trial(subject: &UpdateSubject, update_id: &str, view: &dyn ClusterView) -> TrialBackupState {
+    let stored = view.get(Kind::BackupPlan, &subject.document.key_of(&plan_name(subject.meta(), true)));
+    let is_own = |plan: &BackupPlan| {
+        let purpose = BackupPurpose::read(&plan.metadata).ok().flatten();
+        purpose.is_some_and(|purpose| purpose.update == update_id) && plan.metadata.generation <= 1
+    };
+    let Some(plan) = stored.and_then(|object| BackupPlan::read(&object)).filter(is_own) else {
+        return TrialBackupState::NotPrepared;
+    };
+
+    match (plan.status.phase, plan.status.capture) {
+        (Phase::Succeeded, _) => TrialBackupState::Complete(backup_of(plan)),
+        (Phase::Copying, Some(stage)) => TrialBackupState::Running(stage),
+        _ => TrialBackupState::NotPrepared,
+    }
+}
+
+fn backup_of(BackupPlan { metadata, spec, status }: BackupPlan) -> UpdateBackup {
+    UpdateBackup {
+        namespace: metadata.namespace,
+        destination: spec.destination,
+        name: status.last_backup,
+        time: status.last_backup_at,
+    }
 }
 
 fn find_destination(name: &str, namespace: &str, view: &dyn ClusterView) -> Result<String, UpdateError> {
@@ -109,7 +148,8 @@ pub(super) fn make(
         }
 
         // An edited plan may exclude data.
-        let BackupPlan { spec, status, .. } = BackupPlan::read(&object).unwrap_or_default();
+        let stored = BackupPlan::read(&object).unwrap_or_default();
+        let status = &stored.status;
         if Ok(&purpose) != BackupPurpose::read(&wanted.metadata).as_ref() || object.meta().generation > 1 {
             plan.delete(&object);
         } else if status.phase == Phase::Failed {
@@ -120,9 +160,7 @@ pub(super) fn make(
                 stale.push(object);
             }
 
-            let namespace = wanted.metadata.namespace.clone();
-            let time = status.last_backup_at;
-            complete.push(UpdateBackup { namespace, destination: spec.destination, name: status.last_backup, time });
+            complete.push(backup_of(stored));
         }
     }
 

@@ -1,8 +1,7 @@
 //! Takes a scheduled run of automatic image updates as far as the request for a rollout.
 
-use minipod_api_types::{
-    image_updates::{ImageUpdate, SCHEDULE, TIME_ZONE, TimedMessage, UpdateRecord, UpdateSettings, UpdateStep},
-    update_trial::TrialPhase,
+use minipod_api_types::image_updates::{
+    ImageUpdate, SCHEDULE, TIME_ZONE, TimedMessage, UpdateRecord, UpdateSettings, UpdateStep,
 };
 use minipod_proto::v1::Time;
 
@@ -216,18 +215,16 @@ impl RunPlanner<'_> {
 
     /// Moves on to the rollout once all volumes that are writable at that moment have their backup.
     fn back_up(&mut self) -> Result<(), UpdateError> {
-        if self.record.closed_trial().is_some_and(|(_, trial)| trial.phase == TrialPhase::Stopping) {
-            return Ok(());
-        }
-
         let wanted = backups::wanted_plans(self.subject, &self.settings.destination, self.record, self.context.view)?;
-        let Some(backups) = backups::make(&wanted, self.context, self.plan)? else { return Ok(()) };
+        let complete = backups::make(&wanted, self.context, self.plan)?;
 
-        // The backup of the running app leaves only the latest changes for the one that a trial makes.
         let Some(update) = &mut self.record.pending else { return Ok(()) };
-        if let Some(trial) = &mut update.trial {
-            trial.enter(TrialPhase::Testing, self.context.now);
-        } else if !trial::begin(self.subject, update, self.context, self.plan) {
+        let may_roll_out = match complete {
+            _ if update.trial.is_some() => trial::begin_test(self.subject, update, self.context),
+            Some(backups) => trial::begin(self.subject, update, backups, self.context, self.plan),
+            None => false,
+        };
+        if !may_roll_out {
             return Ok(());
         }
 
@@ -241,7 +238,7 @@ impl RunPlanner<'_> {
         }
 
         self.plan.events.push(("ImageUpdateStarted", format!("updating {}", update.summary())));
-        self.record.pending = Some(ImageUpdate { step: UpdateStep::RollingOut, backups, ..update });
+        self.record.pending = Some(ImageUpdate { step: UpdateStep::RollingOut, ..update });
 
         // The problem of an earlier failure ends, so that a new one gets an alert of its own.
         if let Some(earlier) = &mut self.record.last_result {

@@ -3,7 +3,7 @@
 
 use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_decisions::target_ports;
+use minipod_decisions::{closed_apps, target_ports};
 use minipod_proto::{Kind, in_place, planned_gaps};
 use serde_json::Value as Json;
 
@@ -21,6 +21,10 @@ pub const GATED_FEATURES: &[GatedFeature] = &[
         feature: Feature::Field { definition: "VolumeMoveSpec.wholeApp", paths: &["spec.wholeApp"] },
     },
     GatedFeature { level: 2, feature: Feature::Field { definition: "VolumeRestoreSpec.path", paths: &["spec.path"] } },
+    GatedFeature {
+        level: closed_apps::LEVEL,
+        feature: Feature::Field { definition: "BackupPlanStatus.capture", paths: &["status.capture"] },
+    },
     GatedFeature {
         level: in_place::LEVEL,
         feature: Feature::Field { definition: "PodAdditions.inPlaceUpdate", paths: &[] },

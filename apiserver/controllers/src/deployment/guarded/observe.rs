@@ -73,6 +73,15 @@ impl<'a> ObservedPod<'a> {
         }
     }
 
+    /// Counts a pod that is not ready as crashed, if a container has exited more often than this.
+    pub fn limit_exits(&mut self, allowed: i64) {
+        let exits = self.most_exits();
+        if self.stage == PodStage::Starting && exits > allowed {
+            self.stage = PodStage::Crashed;
+            self.why = format!("it has exited {exits} times: {}", self.why);
+        }
+    }
+
     /// Whether the failure came from a running process. Otherwise the pod could not start.
     pub fn has_run(&self) -> bool {
         !in_place::is_pending(self.pod)

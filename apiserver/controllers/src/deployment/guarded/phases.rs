@@ -37,6 +37,8 @@ use crate::{
 
 /// The observation period for pods that have run and failed before. It is longer than the first crash back-offs.
 const RECOVERY_S: i64 = 60;
+/// How long a trial's new version may exit as often as with Docker's restart policies.
+const QUICK_EXITS_S: i64 = 30;
 
 /// What a reconcile pass finds besides the next record.
 #[derive(Default)]
@@ -295,6 +297,12 @@ impl<'a> PhaseInputs<'a> {
             pods::pods(owned).filter_map(|(_, pod)| ObservedPod::of(pod, allowed_exits, context)).collect();
         if record.replaces_running && record.is_unverified(name) {
             observed.iter_mut().for_each(ObservedPod::reject_completion);
+        }
+
+        // Docker's restart policies get more exits, for runs that are short. In a trial, the app is down during each.
+        let quick_exits_end = timer_start(record.progress.since_ms, context).plus_seconds(QUICK_EXITS_S);
+        if self.trial.is_some() && record.verdict.phase == RolloutPhase::Watching && context.is_past(quick_exits_end) {
+            observed.iter_mut().for_each(|pod| pod.limit_exits(allowed_exits.max(ALLOWED_STARTUP_EXITS)));
         }
 
         // The limits describe the new revision's probes.

@@ -8,7 +8,7 @@ mod tests;
 
 use std::{collections::BTreeSet, net::Ipv4Addr};
 
-use minipod_api_types::{DaemonSet, Endpoint, EndpointSlice, Protocol, update_trial::TrialPhase};
+use minipod_api_types::{DaemonSet, Endpoint, EndpointSlice, Protocol};
 use minipod_apiserver_network_rules::short_names::has_short_names;
 use minipod_decisions::{
     closed_apps::{self, ClosedApp},
@@ -88,7 +88,7 @@ pub(super) fn of_trial(
     }
 
     closed_apps::poll(context, plan);
-    if app.trial.phase == TrialPhase::Stopping {
+    if app.trial.phase.has_old_pods() {
         return None;
     }
 

@@ -42,7 +42,7 @@ fn new_pod(write: &mut PlannedWrite) -> Option<&mut Pod> {
 fn admit(pod: &mut Pod, app: &ClosedApp, context: &PlanContext) -> bool {
     let Some(member) = app.member_of(pod.meta(), context.view) else { return !may_write(pod, &app.trial.data) };
     if !matches!(app.trial.phase, TrialPhase::Testing | TrialPhase::Resuming) {
-        return false;
+        return app.trial.phase == TrialPhase::Preparing;
     }
     if member.uid == app.deployment.meta().uid && !is_wanted_version(pod, app) {
         return false;

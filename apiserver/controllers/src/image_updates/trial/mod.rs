@@ -2,8 +2,8 @@
 //! `docs/design/update-trials.md`.
 //!
 //! ```text
-//!  Stopping ─▶ Copying ─▶ Testing ─┬─────────────────────────────────────────┬─▶ Open
-//!                                  └─▶ Discarding ─▶ Restoring ─▶ Resuming ──┘
+//!  Preparing ─▶ Stopping ─▶ Copying ─▶ Testing ─┬─────────────────────────────────────────┬─▶ Open
+//!                                               └─▶ Discarding ─▶ Restoring ─▶ Resuming ──┘
 //! ```
 //!
 //! | file | responsibility |
@@ -19,12 +19,13 @@ mod scope;
 pub(crate) use gate::gate_new_pods;
 use minipod_api_types::{
     Deployment,
-    image_updates::{ImageUpdate, UpdateRecord, UpdateStep},
+    image_updates::{ImageUpdate, UpdateBackup, UpdateRecord, UpdateStep},
     update_trial::{Trial, TrialPhase},
 };
 use minipod_decisions::closed_apps::{self, ClosedApp};
 use minipod_proto::{
     Kind,
+    data_kinds::CaptureStage,
     guarded_rollouts::{GuardVerdict, RolloutPhase},
     policies::{TRIAL_LABEL, TRIAL_POLICY},
     templates,
@@ -33,7 +34,10 @@ use minipod_proto::{
 use scope::TrialNeed;
 use serde_json::json;
 
-use super::subject::{RolloutState, UpdateSubject};
+use super::{
+    backups::{self, TrialBackupState},
+    subject::{RolloutState, UpdateSubject},
+};
 use crate::{
     ControllerPlan, PlanContext, PlannedWrite, SharedObject,
     owner::{document, hash_for_name},
@@ -67,13 +71,17 @@ impl TrialEffect {
     }
 }
 
-/// Closes the app if the update needs that. Returns whether the rollout may begin without a trial.
+/// Begins a trial if the update needs one. `backups` are those of the running app. Returns whether the rollout may begin
+/// without a trial.
 pub(super) fn begin(
     subject: &UpdateSubject,
     update: &mut ImageUpdate,
+    backups: Vec<UpdateBackup>,
     context: &PlanContext,
     plan: &mut ControllerPlan,
 ) -> bool {
+    update.backups = backups;
+
     let policy = closed_apps::policy(&subject.meta().namespace, context.view);
     let is_taken = subject.sidecar.is_none() && policy.as_ref().is_some_and(|policy| !is_for(policy, subject, update));
 
@@ -100,6 +108,33 @@ pub(super) fn begin(
     }
 
     !update.no_return.is_empty()
+}
+
+/// Ends [`TrialPhase::Copying`] once the nodes have the stopped app's data. Returns whether the rollout may begin.
+pub(super) fn begin_test(subject: &UpdateSubject, update: &mut ImageUpdate, context: &PlanContext) -> bool {
+    let state = backups::of_trial(subject, &update.id, context.view);
+    let is_captured =
+        matches!(state, TrialBackupState::Running(CaptureStage::Captured) | TrialBackupState::Complete(_));
+
+    let Some(trial) = update.trial.as_mut().filter(|trial| trial.phase == TrialPhase::Copying && is_captured) else {
+        return false;
+    };
+    trial.enter(TrialPhase::Testing, context.now);
+    true
+}
+
+/// Records the trial's backup once the nodes have uploaded it. Returns whether they are still at it.
+pub(super) fn follow_upload(subject: &UpdateSubject, update: &mut ImageUpdate, context: &PlanContext) -> bool {
+    let Some(trial) = update.trial.as_mut().filter(|trial| !trial.is_saved) else { return false };
+
+    match backups::of_trial(subject, &update.id, context.view) {
+        TrialBackupState::Complete(backup) => {
+            update.backups = vec![backup];
+            trial.is_saved = true;
+            false
+        }
+        state => state == TrialBackupState::Running(CaptureStage::Captured),
+    }
 }
 
 fn new_policy(subject: &UpdateSubject, update_id: &str) -> Object {
@@ -140,7 +175,7 @@ pub(super) fn remove_unused_policy(
     }
 }
 
-/// Takes a closed trial one step further. The backup of [`TrialPhase::Copying`] is up to the caller.
+/// Takes a closed trial one step further. The backup's plan and [`begin_test`] are up to the caller.
 ///
 /// # Errors
 /// Why the update is given up before its rollout. A later interruption only opens the app.
@@ -184,6 +219,7 @@ struct TrialPlanner<'a> {
 impl TrialPlanner<'_> {
     /// An error ends the trial.
     fn advance(&self, update: &mut ImageUpdate, plan: &mut ControllerPlan) -> Result<(), String> {
+        let backup = backups::of_trial(self.subject, &update.id, self.context.view);
         let Some(trial) = &mut update.trial else { return Ok(()) };
         let now = self.context.now;
 
@@ -193,9 +229,13 @@ impl TrialPlanner<'_> {
         }
 
         match trial.phase {
+            TrialPhase::Preparing if backup != TrialBackupState::NotPrepared => trial.enter(TrialPhase::Stopping, now),
             TrialPhase::Stopping if self.stop_pods(plan) => trial.enter(TrialPhase::Copying, now),
             TrialPhase::Testing => self.judge(trial)?,
-            TrialPhase::Discarding if self.stop_pods(plan) => {
+            TrialPhase::Discarding if !trial.is_saved && backup == TrialBackupState::NotPrepared => {
+                return Err("the backup of the stopped app has failed".to_owned());
+            }
+            TrialPhase::Discarding if self.stop_pods(plan) && trial.is_saved => {
                 self.check_undisturbed("")?;
                 trial.enter(TrialPhase::Restoring, now);
             }
@@ -223,7 +263,7 @@ impl TrialPlanner<'_> {
         let own_namespace = &self.subject.meta().namespace;
 
         let verdict = self.verdict();
-        let is_early = matches!(trial.phase, TrialPhase::Stopping | TrialPhase::Copying);
+        let is_early = trial.phase.has_old_pods() || trial.phase == TrialPhase::Copying;
         if spec_hash(self.subject) != trial.spec_hash || (is_early && verdict.phase == RolloutPhase::Watching) {
             return Err("the Deployment has changed meanwhile".to_owned());
         }
@@ -235,7 +275,7 @@ impl TrialPlanner<'_> {
         }
 
         let exposed = self.running.iter().map(|(_, pod)| pod.meta()).find(|pod| !self.app.has_started(pod));
-        if let Some(pod) = exposed.filter(|_| trial.phase != TrialPhase::Stopping) {
+        if let Some(pod) = exposed.filter(|_| !trial.phase.has_old_pods()) {
             return Err(format!("pod {} may have admitted clients", pod.name));
         }
         if trial.has_returned {

@@ -11,17 +11,18 @@ use std::{
 };
 
 use futures_util::future::{join_all, try_join_all};
-use minipod_api_types::update_trial::TrialPhase;
 use minipod_backup::ClaimCopy;
-use minipod_decisions::closed_apps::ClosedApp;
 use minipod_proto::{
     Resource,
     volume_work::{BackupSource, CopyName, InspectedClaim, Order, Report, Work},
 };
 
-use super::run::BackupRun;
+use super::{
+    run::BackupRun,
+    trials::{self, TrialBackup},
+};
 use crate::{
-    Cluster, RecordedClaim,
+    RecordedClaim,
     backup::logic::SaveClaimsRequest,
     decide::{host_paths::SavedPart, plan, retention::copies_of},
     host_paths,
@@ -46,12 +47,22 @@ struct NodePart<'a> {
     sources: Vec<BackupSource>,
 }
 
+/// The optional steps of [`Work::Backup`].
+#[derive(Clone, Copy)]
+struct NodeSteps {
+    is_synchronized: bool,
+    reports_capture: bool,
+}
+
 pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<Vec<ClaimCopy>> {
     let cluster = &*run.cluster;
     let namespace = request.claims.first().map_or("", |claim| claim.namespace());
-    let _progress_message = run.destination.step(namespace, "an automatic update is on trial");
-    while matches!(trial_phase(cluster, request.claims), Some(TrialPhase::Testing | TrialPhase::Discarding)) {
-        tokio::time::sleep(POLL_INTERVAL).await;
+    let trial = TrialBackup::of(run)?;
+    if let Some(trial) = &trial {
+        trial.has_app_stopped()?;
+    } else {
+        let _progress_message = run.destination.step(namespace, "an automatic update is on trial");
+        trials::until_test_has_ended(cluster, request.claims).await;
     }
 
     let _progress_message = run.destination.step(namespace, "a move, a restore or another backup uses a PVC");
@@ -65,7 +76,7 @@ pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<
         .map_err(|error| JobError::retry(error.message().to_owned()))?;
     let parts = split_by_node(run, &request, &claims);
     let nodes: Vec<&str> = parts.iter().map(|part| part.node).collect();
-    let reports = cluster.while_reachable(&nodes, save_parts(run, &request, &parts)).await?;
+    let reports = cluster.while_reachable(&nodes, save_parts(run, &request, &parts, trial.as_ref())).await?;
 
     // If the PVC has moved, the directory that was read lacks the writes made on the new node.
     cluster.registry().catch_up().await?;
@@ -78,12 +89,8 @@ pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<
         return Err(JobError::wait("it has moved during its backup".to_owned()));
     }
 
-    // The newest copy must not have what a failed version has left.
-    if matches!(
-        trial_phase(cluster, &claims),
-        Some(TrialPhase::Testing | TrialPhase::Discarding | TrialPhase::Restoring)
-    ) {
-        return Err(JobError::wait("an automatic update may discard its present data".to_owned()));
+    if trial.is_none() {
+        trials::check_data_stays(cluster, &claims)?;
     }
 
     let mut copies = Vec::new();
@@ -94,13 +101,6 @@ pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<
     // The nodes' clocks differ, and equal times tell that the copies are from one instant.
     let time_ms = copies.iter().map(|copy| copy.time_ms).min().unwrap_or_default();
     Ok(copies.into_iter().map(|copy| ClaimCopy { time_ms, ..copy }).collect())
-}
-
-/// The phase of the update's trial that concerns one of these PVCs.
-fn trial_phase(cluster: &Cluster, claims: &[RecordedClaim]) -> Option<TrialPhase> {
-    let trial = ClosedApp::in_namespace(claims.first()?.namespace(), cluster.cache())?.trial;
-    let is_concerned = trial.data.iter().any(|item| claims.iter().any(|claim| claim.name() == item.claim));
-    is_concerned.then_some(trial.phase)
 }
 
 fn split_by_node<'a>(
@@ -124,29 +124,51 @@ async fn save_parts(
     run: &BackupRun,
     request: &SaveClaimsRequest<'_>,
     parts: &[NodePart<'_>],
+    trial: Option<&TrialBackup<'_>>,
 ) -> JobResult<Vec<Option<Report>>> {
-    let is_synchronized = parts.len() > 1;
-    let mut agents = try_join_all(parts.iter().map(|part| start(run, request, part, is_synchronized))).await?;
+    let steps = NodeSteps { is_synchronized: parts.len() > 1 || trial.is_some(), reports_capture: trial.is_some() };
+    let mut agents = try_join_all(parts.iter().map(|part| start(run, request, part, steps))).await?;
     pause_at_failpoint("saving", &run.plan.metadata.name).await;
 
-    // No pod thaws before all are frozen.
-    let barriers = [(Report::Prepared, Order::Freeze), (Report::Frozen, Order::Thaw)];
-    for (expected, order) in barriers.into_iter().filter(|_| is_synchronized) {
-        let reports = try_join_all(agents.iter_mut().map(|agent| until_report(run, agent))).await?;
-        if let Some((part, _)) = parts.iter().zip(reports).find(|(_, report)| report.as_ref() != Some(&expected)) {
-            return Err(unexpected_response(part.node));
+    if steps.is_synchronized {
+        expect_from_all(run, parts, &mut agents, &Report::Prepared).await?;
+        if let Some(trial) = trial {
+            trial.until_app_has_stopped().await?;
         }
-        join_all(agents.iter().map(|agent| agent.order(order))).await;
+        join_all(agents.iter().map(|agent| agent.order(Order::Freeze))).await;
+
+        // No pod thaws before all are frozen.
+        expect_from_all(run, parts, &mut agents, &Report::Frozen).await?;
+        join_all(agents.iter().map(|agent| agent.order(Order::Thaw))).await;
+    }
+
+    if let Some(trial) = trial {
+        expect_from_all(run, parts, &mut agents, &Report::Captured).await?;
+        trial.finish_capture(request.claims.len()).await?;
+        pause_at_failpoint("captured", &run.plan.metadata.name).await;
     }
 
     try_join_all(agents.iter_mut().map(|agent| until_report(run, agent))).await
+}
+
+async fn expect_from_all(
+    run: &BackupRun,
+    parts: &[NodePart<'_>],
+    agents: &mut [NodeTask],
+    expected: &Report,
+) -> JobResult<()> {
+    let reports = try_join_all(agents.iter_mut().map(|agent| until_report(run, agent))).await?;
+    match parts.iter().zip(reports).find(|(_, report)| report.as_ref() != Some(expected)) {
+        Some((part, _)) => Err(unexpected_response(part.node)),
+        None => Ok(()),
+    }
 }
 
 async fn start(
     run: &BackupRun,
     request: &SaveClaimsRequest<'_>,
     part: &NodePart<'_>,
-    is_synchronized: bool,
+    NodeSteps { is_synchronized, reports_capture }: NodeSteps,
 ) -> JobResult<NodeTask> {
     let tunnels = &run.cluster.tunnels;
     let copies: Vec<CopyName> = part.sources.iter().map(|source| source.claim.clone()).collect();
@@ -165,6 +187,7 @@ async fn start(
         password: request.target.password.clone(),
         max_pause_ms: u64::from(request.max_pause_seconds) * 1_000,
         is_synchronized,
+        reports_capture,
     };
     let mut agent = NodeTask::start(tunnels, part.node, &work).await.map_err(JobError::into_retryable)?;
     run.count(Arc::clone(&agent.progress), total_bytes);

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `run.rs` | checks the permissions of the plan's author, and reports progress |
 //! | `claims.rs` | has a node back up PVCs |
+//! | `trials.rs` | keeps that in step with the trial of an automatic update |
 //! | `objects.rs` | backs up a namespace's API objects |
 //! | `store.rs` | backs up the datastore and the cluster's keys |
 //! | `exec.rs` | runs a hook in a pod |
@@ -15,6 +16,7 @@ mod exec;
 mod objects;
 mod run;
 mod store;
+mod trials;
 mod wake;
 
 use std::{sync::Arc, time::Duration};

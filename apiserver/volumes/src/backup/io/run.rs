@@ -17,7 +17,7 @@ use minipod_component_base::lock;
 use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
-    data_kinds::{BackupPlan, Hook, Phase, PlanStatus},
+    data_kinds::{BackupPlan, CaptureStage, Hook, Phase, PlanStatus},
     v1::Pod,
 };
 
@@ -81,6 +81,13 @@ impl BackupRun {
         // Cap each counter at its total, because a node also counts the bytes of its second pass.
         let done_bytes = parts.iter().map(|(counter, total)| counter.load(Ordering::Relaxed).min(*total)).sum();
         (done_bytes, parts.iter().map(|(_, total)| total).sum())
+    }
+
+    /// Tells the trial of an automatic update how far its backup is.
+    pub async fn report_stage(&self, stage: CaptureStage) -> JobResult<()> {
+        let mut written = self.status.lock().await;
+        written.capture = Some(stage);
+        self.cluster.write_status(self.plan.kind(), &self.plan.metadata, &*written).await
     }
 
     /// Writes the attempt's current step, or what it is waiting for, to the plan's status.

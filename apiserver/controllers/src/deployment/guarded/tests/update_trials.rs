@@ -6,7 +6,8 @@ use minipod_decisions::closed_apps::{self, ClosedApp};
 use minipod_proto::{
     Kind, Resource,
     annotation_record::AnnotationRecord,
-    data_kinds::{BackupPlan, Phase, VolumeRestore},
+    container_exits,
+    data_kinds::{BackupPlan, CaptureStage, Phase, VolumeRestore},
     guarded_rollouts::RolloutPhase,
     host_paths::HostPaths,
     planned_gaps::PlannedGap,
@@ -47,6 +48,9 @@ struct App {
     restored: Vec<String>,
     /// Whether restores fail.
     is_disk_full: bool,
+    /// How many more seconds the upload of the stopped app's data takes.
+    upload_s: i64,
+    upload_outcome: Phase,
     /// The phases that the trial has had.
     phases: Vec<TrialPhase>,
 }
@@ -74,7 +78,14 @@ impl App {
         world.cluster.add(&service("a")).add(&workload("db", "", of_database)).add(&workload("other", "", of_other));
         world.run(30).run_until(RolloutPhase::Released);
         world.patch(&format!("metadata: {{annotations: {{{NIGHTLY}}}}}"));
-        App { world, restored: Vec::new(), is_disk_full: false, phases: Vec::new() }
+        App {
+            world,
+            restored: Vec::new(),
+            is_disk_full: false,
+            upload_s: 0,
+            upload_outcome: Phase::Succeeded,
+            phases: Vec::new(),
+        }
     }
 
     fn probed() -> App {
@@ -132,7 +143,7 @@ impl App {
         let Some(app) = self.closed() else { return };
         self.phases.push(app.trial.phase);
         self.phases.dedup();
-        if matches!(app.trial.phase, TrialPhase::Stopping | TrialPhase::Open) {
+        if app.trial.phase.has_old_pods() || app.trial.phase == TrialPhase::Open {
             return;
         }
 
@@ -161,15 +172,27 @@ impl App {
     fn finish_backups(&mut self) {
         for stored in self.world.cluster.context().view.list(Kind::BackupPlan, "") {
             let BackupPlan { metadata, status, .. } = BackupPlan::read(&stored).expect("a plan");
-            if !status.phase.is_finished() {
-                let backup = if metadata.name.ends_with("-stopped") { "stopped" } else { "running" };
-                if backup == "stopped" {
-                    self.assert_stopped();
+            let plan = format!("BackupPlan {}", metadata.name);
+            let is_copying = self.closed().is_some_and(|app| app.trial.phase == TrialPhase::Copying);
+
+            match status.capture {
+                _ if status.phase.is_finished() => {}
+                _ if !metadata.name.ends_with("-stopped") => {
+                    self.finish(&plan, "phase: Succeeded, lastBackup: running")
                 }
-                self.finish(
-                    &format!("BackupPlan {}", metadata.name),
-                    &format!("phase: Succeeded, lastBackup: {backup}"),
-                );
+                None => {
+                    assert_eq!(self.pods_of("a").len(), 1, "the app serves until its backup is prepared");
+                    self.world.cluster.patch(&plan, "status: {phase: Copying, capture: Prepared}");
+                }
+                Some(CaptureStage::Prepared) if is_copying => {
+                    self.assert_stopped();
+                    self.world.cluster.patch(&plan, "status: {capture: Captured}");
+                }
+                Some(CaptureStage::Prepared) => {}
+                Some(CaptureStage::Captured) if self.upload_s > 0 => self.upload_s -= 1,
+                Some(CaptureStage::Captured) => {
+                    self.finish(&plan, &format!("phase: {:?}, lastBackup: stopped", self.upload_outcome));
+                }
             }
         }
     }
@@ -230,6 +253,19 @@ fn a_version_that_fails_before_its_first_client_is_undone_with_the_data_that_it_
         assert!(!app.world.update_result().is_unresolved, "a second failure needs a new alert");
         app.run(100).assert_serves("good-2");
     }
+}
+
+#[test]
+fn a_version_that_exits_after_long_runs_fails_at_its_third_exit() {
+    let mut app = App::probed();
+    let policy = format!(r#"{}: '{{"c": {{"restart": "Always"}}}}'"#, container_exits::ANNOTATION);
+    app.world.patch(&format!(
+        "spec: {{progressDeadlineSeconds: 600, template: {{metadata: {{annotations: {{{policy}}}}}}}}}"
+    ));
+
+    app.run(60).update_to("retries-slowly").run_until(TrialPhase::Testing).run(55);
+    assert_eq!(app.phases.last(), Some(&TrialPhase::Testing));
+    app.run(60).assert_serves("good");
 }
 
 #[test]
@@ -329,15 +365,35 @@ fn a_failed_restore_keeps_the_app_stopped_until_it_succeeds() {
 #[test]
 fn the_old_version_serves_again_if_the_last_backup_hangs() {
     let mut app = App::probed();
-    app.update_to("good-2");
-    while app.world.update_record().closed_trial().is_none() {
-        app.finish_backups();
-        app.world.run(1);
-    }
+    app.update_to("good-2").run_until(TrialPhase::Stopping);
 
     app.world.run(1_000);
     app.assert_serves("good");
     assert!(app.world.update_blocker().contains("backing up the stopped app"), "{}", app.world.update_blocker());
+}
+
+#[test]
+fn only_a_restore_waits_for_the_upload_and_none_follows_a_failed_one() {
+    let mut good = App::probed();
+    good.upload_s = 100;
+    good.update_to("good-2").run(50).assert_serves("good-2");
+    assert_eq!(good.run(100).world.update_result().update.backups[0].name, "stopped");
+
+    let mut bad = App::new(CLIENT);
+    bad.upload_s = 100;
+    assert_eq!(bad.update_to("exits").run(90).phases.last(), Some(&TrialPhase::Discarding));
+    bad.run(100).assert_serves("good");
+    assert_eq!(bad.restored, ["data"]);
+
+    let mut unsaved = App::new(CLIENT);
+    unsaved.upload_outcome = Phase::Failed;
+    unsaved.update_to("exits").run(150);
+    assert_eq!((unsaved.world.verdict().phase, unsaved.restored.len()), (RolloutPhase::Held, 0));
+    let update = unsaved.world.update_result().update;
+    assert!(
+        update.no_return.contains("backup of the stopped app") && update.backups[0].name == "running",
+        "{update:?}"
+    );
 }
 
 #[test]

@@ -273,6 +273,8 @@ fn status_of(behaviour: &str, pod: &Pod, start: Time, now: Time) -> Json {
         ("fails-once", 1..) => stays_exited("Error", 3),
         // Docker's restart delays are short.
         ("retries" | "retries-in-vain", 1..) => crashed("c", "Error", 1, age_s - 1),
+        ("retries-slowly", ..20) => runs(false),
+        ("retries-slowly", _) => crashed("c", "Error", 1, age_s / 20 - 1),
         ("leaks", 3..) => crashed("c", "OOMKilled", 137, restarts(3)),
         // Its liveness probe has failed after 12 s, and it ignores SIGTERM.
         ("hangs", 15..) => crashed("c", "Error", 137, restarts(15)),
