@@ -341,7 +341,7 @@ async fn start_db(fake: &Fake, dir: &TempDir) {
 #[tokio::test(flavor = "multi_thread")]
 async fn down_does_not_interrupt_the_trial_of_an_update() {
     let fake = fake().await;
-    let dir = project("services: {db: {image: postgres}}");
+    let dir = project(WITH_BACKUP);
     start_db(&fake, &dir).await;
 
     let uid = deployment(&fake, "db")["metadata"]["uid"].as_str().unwrap_or_default().to_owned();

@@ -78,7 +78,11 @@ mod tests {
         image_updates::{UpdateBackup, UpdateResult},
         update_trial::Trial,
     };
-    use minipod_proto::{annotation_record::AnnotationRecord, v1::Time};
+    use minipod_proto::{
+        annotation_record::AnnotationRecord,
+        guarded_rollouts::{GUARDED, RELEASE},
+        v1::Time,
+    };
 
     use super::*;
 
@@ -97,6 +101,7 @@ mod tests {
         let backup = UpdateBackup { namespace: "shop".into(), destination: "nas".into(), name: "b".into(), time };
         let mut update = ImageUpdate { backups: vec![backup], ..ImageUpdate::default() };
         let mut meta = ObjectMeta { name: "web".into(), namespace: "shop".into(), ..ObjectMeta::default() };
+        meta.annotations.insert(RELEASE.to_owned(), GUARDED.to_owned());
         GuardVerdict { phase: RolloutPhase::Held, ..GuardVerdict::default() }.write(&mut meta);
 
         assert_eq!(
