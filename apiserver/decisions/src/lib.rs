@@ -14,6 +14,7 @@
 //! | [`in_place`] | which containers of a pod a new revision replaces |
 //! | [`rollout_analysis`] | whether a new version works, and how many pods may get it at a time |
 //! | [`closed_apps`] | which pods admit no client, because an automatic update is on trial |
+//! | [`dependencies`] | which workloads need each other, and in which order their pods stop |
 //! | [`target_ports`] | at which port a Service reaches the pods of an earlier revision |
 //! | [`route_fault`] | why requests to a route or a Service fail |
 //! | [`sleep`] | the effects of a workload's sleep (pause or scale to zero), and which connection wakes it |
@@ -35,6 +36,7 @@ pub mod cluster_images;
 mod conditions;
 pub mod consumers;
 mod context;
+pub mod dependencies;
 pub mod exposure;
 pub mod fake;
 pub mod in_place;

@@ -7,12 +7,10 @@ use minipod_api_types::{
     image_updates::ImageUpdate,
     update_trial::{Dependency, TrialPhase},
 };
+use minipod_decisions::dependencies;
 use minipod_proto::{Kind, Resource, v1::ObjectMeta};
 
-use super::{
-    dependencies,
-    subject::{RolloutState, UpdateSubject},
-};
+use super::subject::{RolloutState, UpdateSubject};
 use crate::{
     ControllerPlan, PlanContext, SharedObject,
     owner::{created_ms, top_workload},

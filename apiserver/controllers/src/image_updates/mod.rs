@@ -16,12 +16,11 @@
 //! | `candidates.rs` | which digests qualify |
 //! | `volumes.rs`, `backups.rs` | what needs a backup, and the BackupPlans for it |
 //! | `trial/` | keeps the app closed until its new version is healthy, and returns the data after a failure |
-//! | `dependencies.rs`, `dependents.rs` | which workloads need each other, and which restart after an update |
+//! | `dependents.rs` | which workloads restart after an update |
 //! | `outcome.rs` | the result of the rollout |
 
 mod backups;
 mod candidates;
-mod dependencies;
 mod dependents;
 mod outcome;
 mod queries;

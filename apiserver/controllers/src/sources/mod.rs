@@ -32,6 +32,5 @@ pub(crate) use index::SourceIndex;
 pub(crate) use pins::{TemplateImages, write_pins};
 pub use pod_pins::without_pinned_digests;
 pub(crate) use pod_pins::{pin_existing_pods, reconcile_pins, running_pins};
-pub(crate) use references::references_in;
 pub(crate) use revision_content::changes_between;
 pub(crate) use wanted::{WantedSources, present_copies, with_stored_copies};

@@ -13,9 +13,9 @@ use minipod_proto::{
 const ROOT_CA_CONFIG_MAP: &str = "kube-root-ca.crt";
 
 /// The kind and the name of a source, and the field `optional`.
-pub(crate) type SourceReference<'a> = (Kind, &'a mut String, Option<bool>);
+pub(super) type SourceReference<'a> = (Kind, &'a mut String, Option<bool>);
 
-pub(crate) fn references_in(spec: &mut PodSpec) -> Vec<SourceReference<'_>> {
+pub(super) fn references_in(spec: &mut PodSpec) -> Vec<SourceReference<'_>> {
     let mut all: Vec<SourceReference> = Vec::new();
     // The protobuf messages share these fields, but no trait.
     macro_rules! add {

@@ -11,6 +11,7 @@ use std::{
 
 use minipod_apiserver_storage::{Guard, error::ApiError, injected_bugs::Bug};
 use minipod_apiserver_write::registry::UpdateDecision;
+use minipod_decisions::dependencies::StopOrder;
 use minipod_proto::{
     Kind, Resource, claims,
     data_kinds::{self, Phase, RestoreSet},
@@ -112,8 +113,13 @@ impl Switch<'_> {
         let hold = self.hold().await?;
         pause_at_failpoint("held", &subject).await;
 
-        let pods = self.stop_pods().await?;
-        let _reading = self.wait_for_stopped_pods(reading).await?;
+        let pods = self.present().bound_pods().filter(|pod| !pod.is_terminating()).count();
+        let _reading = if self.change.ended.is_some() {
+            self.give_up_pods().await?;
+            reading.or_else(|| self.exclude_backups())
+        } else {
+            self.stop_pods(reading).await?
+        };
         Box::pin(self.rescue_last_writes()).await?;
         if Bug::OldCopyDeletedEarly.is_injected() {
             self.delete_old_copies().await?;
@@ -355,38 +361,40 @@ impl Switch<'_> {
         Ok(hold)
     }
 
-    /// Returns the number of pods that had to be stopped.
-    async fn stop_pods(&self) -> JobResult<usize> {
+    /// Removes the pods of a node that has ended, without waiting for it.
+    async fn give_up_pods(&self) -> JobResult<()> {
         let cluster = self.cluster;
-        let present = self.present();
-        let count = present.bound_pods().filter(|pod| !pod.is_terminating()).count();
-        if self.change.ended.is_some() {
-            for pod in present.bound_pods() {
-                let Some(entry) = cluster.cache().get(Kind::Pod, &pod.key()) else { continue };
-                if matches!(cluster.registry().move_pod(&entry, self.guards()).await?, UpdateDecision::Keep) {
-                    return Err(JobError::wait(format!("pod {} or its node has changed", pod.name())));
-                }
+        for pod in self.present().bound_pods() {
+            let Some(entry) = cluster.cache().get(Kind::Pod, &pod.key()) else { continue };
+            if matches!(cluster.registry().move_pod(&entry, self.guards()).await?, UpdateDecision::Keep) {
+                return Err(JobError::wait(format!("pod {} or its node has changed", pod.name())));
             }
-            return Ok(count);
         }
+        Ok(())
+    }
 
-        for pod in present.bound_pods() {
+    /// Evicts the pods whose clients have stopped. Returns the name of a pod that is still stopping.
+    async fn evict_next(&self, order: &StopOrder) -> JobResult<Option<String>> {
+        let present = self.present();
+        let next = order.next(&Vec::from_iter(present.bound_pods()));
+
+        for pod in next.iter().filter(|pod| !pod.is_terminating()) {
             // A pod of the budget may have become unready since the check.
             self.evict(pod, false).await.map_err(|error| match error {
                 ApiError::Budget { .. } => JobError::fail(format!("all pods of the PVCs must end at once: {error}")),
                 other => other.into(),
             })?;
         }
-
-        Ok(count)
+        Ok(next.first().map(|pod| format!("pod {}", pod.name())))
     }
 
-    /// `reading` locks backups out of the PVCs. A backup that starts while it is released fails at the commit, and is
-    /// retried.
-    async fn wait_for_stopped_pods(&self, mut reading: Option<NamedLockGuard>) -> JobResult<Option<NamedLockGuard>> {
+    /// Stops the pods, and waits for that. `reading` locks backups out of the PVCs. A backup that starts while it is
+    /// released fails at the commit, and is retried.
+    async fn stop_pods(&self, mut reading: Option<NamedLockGuard>) -> JobResult<Option<NamedLockGuard>> {
+        let order = StopOrder::of(&Vec::from_iter(self.present().bound_pods()), self.cluster.cache());
         let begun = Instant::now();
-        while self.change.ended.is_none() {
-            let pod = self.present().bound_pods().next().map(|pod| format!("pod {}", pod.name()));
+        loop {
+            let pod = self.evict_next(&order).await?;
             if pod.is_none() && !self.is_used().await? {
                 break;
             }
@@ -399,7 +407,11 @@ impl Switch<'_> {
             tokio::time::sleep((begun.elapsed() / 20).clamp(POLL, MAX_POLL)).await;
         }
 
-        Ok(reading.or_else(|| self.cluster.locks.try_take(backup_lock_names(&self.change.group.claims))))
+        Ok(reading.or_else(|| self.exclude_backups()))
+    }
+
+    fn exclude_backups(&self) -> Option<NamedLockGuard> {
+        self.cluster.locks.try_take(backup_lock_names(&self.change.group.claims))
     }
 
     /// A damaged volume can usually still send its latest changes. Its promotion then loses nothing, like a move.

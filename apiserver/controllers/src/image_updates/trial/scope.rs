@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use minipod_api_types::update_trial::{TrialData, TrialMember};
-use minipod_decisions::closed_apps;
+use minipod_decisions::{
+    closed_apps,
+    dependencies::{self, Workload, needed_by, replicas_of, started_before},
+};
 use minipod_proto::{
     Kind, Resource,
     guarded_rollouts::{GuardSettings, GuardVerdict, RolloutPhase},
@@ -16,11 +19,7 @@ use minipod_volume_binding::{
     writers::{Storage, is_mounted_writable, may_have_data, overlap, written_by},
 };
 
-use super::super::{
-    dependencies::{self, Workload, needed_by, replicas_of},
-    subject::UpdateSubject,
-    volumes::check_source,
-};
+use super::super::{subject::UpdateSubject, volumes::check_source};
 use crate::{ClusterView, SharedObject, owner::top_workload, pods};
 
 /// What an update needs.
@@ -99,13 +98,10 @@ fn concerned(workloads: &[Workload], updated: usize) -> BTreeSet<usize> {
     found
 }
 
-/// Members that need each other start together.
 fn member(workloads: &[Workload], index: usize, members: &BTreeSet<usize>) -> TrialMember {
-    let needed = needed_by(workloads, index);
-    let earlier = needed.intersection(members).filter(|other| !needed_by(workloads, **other).contains(&index));
-
+    let earlier = started_before(workloads, index);
     let meta = workloads[index].document.meta();
-    let needs = earlier.map(|other| workloads[*other].document.meta().uid.clone()).collect();
+    let needs = earlier.intersection(members).map(|other| workloads[*other].document.meta().uid.clone()).collect();
     TrialMember { name: meta.name.clone(), uid: meta.uid.clone(), needs }
 }
 
