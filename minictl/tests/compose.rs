@@ -339,7 +339,7 @@ async fn start_db(fake: &Fake, dir: &TempDir) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn down_does_not_interrupt_the_trial_of_an_update() {
+async fn no_command_interrupts_the_trial_of_an_update() {
     let fake = fake().await;
     let dir = project(WITH_BACKUP);
     start_db(&fake, &dir).await;
@@ -348,6 +348,12 @@ async fn down_does_not_interrupt_the_trial_of_an_update() {
     for (phase, stays) in [("Testing", true), ("Open", false)] {
         let record = json!({"uid": uid, "pending": {"trial": {"phase": phase}}}).to_string();
         change(&fake, "db", json!({"metadata": {"annotations": {"minipod.dev/update-record": record}}})).await;
+
+        for command in ["up", "stop"].into_iter().filter(|_| stays) {
+            let revision = fake.revision();
+            fails_with(&compose(&fake, &dir, command).await, "is in an automatic update");
+            assert_eq!(fake.revision(), revision);
+        }
 
         let ran = compose(&fake, &dir, "down").await;
         assert_eq!(ran.stderr.contains("is in an automatic update"), stays, "{}", ran.stderr);

@@ -469,17 +469,9 @@ pub struct PlanStatus {
     pub restored_from: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unknown_claims: Vec<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub capture: Option<CaptureStage>,
-}
-
-/// How far the running backup is for which an automatic update stops its app.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CaptureStage {
-    /// It has saved what it can while the app runs, and waits for the app to stop.
-    Prepared,
-    /// The nodes have a copy of the rest, so the app may start while they upload it.
-    Captured,
+    /// Whether the backup of a trial has saved what it can while the app runs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_stop: bool,
 }
 
 /// The user whose permissions a backup runs with: the last one to change the plan's spec.

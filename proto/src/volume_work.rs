@@ -98,8 +98,7 @@ pub enum Work {
     Promote { claim: CopyName, snapshot: u64, next_epoch: u64 },
     /// Writes a point-in-time backup of the PVCs to the repository at the other end of the tunnel. Reports
     /// [`Report::Saved`]. If it `is_synchronized` with other nodes, it first reports [`Report::Prepared`] and waits for
-    /// [`Order::Freeze`], and then reports [`Report::Frozen`] and waits for [`Order::Thaw`]. With `reports_capture`,
-    /// [`Report::Captured`] follows.
+    /// [`Order::Freeze`], and then reports [`Report::Frozen`] and waits for [`Order::Thaw`].
     Backup {
         claims: Vec<BackupSource>,
         backup: String,
@@ -107,8 +106,6 @@ pub enum Work {
         max_pause_ms: u64,
         #[serde(default)]
         is_synchronized: bool,
-        #[serde(default)]
-        reports_capture: bool,
     },
     /// Restores the PVC `source` of a snapshot into the node's partial copy. Reports [`Report::Passed`], and waits for
     /// [`Order::Seal`].
@@ -320,8 +317,6 @@ pub enum Report {
     Prepared,
     /// No pod can write to the volumes of a backup.
     Frozen,
-    /// The node has a local copy of what a backup has yet to save, so later writes do not affect it.
-    Captured,
     /// The backup contains every write before `time_ms`. The snapshots are in the order of the operation's PVCs.
     Saved {
         time_ms: i64,

@@ -92,3 +92,21 @@ pub fn entry_refusal(pod: &Pod, view: &dyn ClusterView) -> Option<String> {
         app.deployment.meta().name
     ))
 }
+
+/// Why no user may change the spec of a workload. That would end the trial, and leave the untested version with the
+/// data that it has changed. Before the app has stopped, such a change only cancels the update.
+pub fn change_refusal(workload: &ObjectMeta, view: &dyn ClusterView) -> Option<String> {
+    let app = ClosedApp::in_namespace(&workload.namespace, view)?;
+    let phase = app.trial.phase;
+    if phase.has_old_pods() || phase == TrialPhase::Open || app.trial.member(&workload.uid).is_none() {
+        return None;
+    }
+
+    Some(format!(
+        "{} cannot change during the automatic update of deployment/{} ({}): try again after it. To take over, which \
+         gives up the return of the data, first delete networkpolicy/{TRIAL_POLICY}",
+        workload.name,
+        app.deployment.meta().name,
+        phase.activity()
+    ))
+}

@@ -52,9 +52,6 @@ pub struct Trial {
     pub members: Vec<TrialMember>,
     /// What returns after a failure.
     pub data: Vec<TrialData>,
-    /// Whether the backup of the stopped app is complete.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_saved: bool,
     /// How many items of `data` have been restored.
     pub restored: usize,
     /// Why the next one cannot be restored.
@@ -87,7 +84,7 @@ pub enum TrialPhase {
     Preparing,
     /// The members' pods stop.
     Stopping,
-    /// Their nodes copy the remaining changes. The backup saves these during the next phases.
+    /// The backup saves the remaining changes.
     Copying,
     /// The members run with the new version, and reach only each other.
     Testing,

@@ -13,7 +13,6 @@ use minictl_core::connection::Connection;
 use minictl_core::console::{print_note, print_warning};
 use minictl_core::error::CliError;
 use minictl_core::objects;
-use minipod_api_types::image_updates::UpdateRecord;
 use minipod_client::{ClientError, Query};
 use minipod_compose::{PROJECT_LABEL, object_name};
 use minipod_compose_file::{ComposeOptions, ComposeProblems, ComposeProject};
@@ -27,7 +26,7 @@ use super::docker_versions::{self, EngineArgs};
 use super::preview::Preview;
 use super::removal::{self, ServiceRemoval};
 use super::scope::{OrphanPolicy, ProjectScope};
-use super::{daily, file_errors, project, record, saved_pins, stored};
+use super::{daily, file_errors, project, record, saved_pins, stored, trials};
 
 #[derive(Debug, Args)]
 pub struct ComposeDownArgs {
@@ -73,7 +72,7 @@ pub async fn run(connection: &Connection, project: &ComposeOptions, options: &Co
     let namespace = object_name(&project.name);
     let found = stored::list(connection, &namespace, |kind| kind != Kind::BackupPlan || options.volumes).await?;
     if !options.volumes {
-        check_no_update_is_on_trial(&found)?;
+        trials::check_none(&found)?;
     }
 
     let policy = OrphanPolicy::new(&project, options.remove_orphans);
@@ -139,25 +138,6 @@ pub async fn run(connection: &Connection, project: &ComposeOptions, options: &Co
     } else if options.services.is_empty() && problems.is_none() {
         report_kept_data(&scope);
     }
-    Ok(())
-}
-
-/// The next `up` would start the untested version on the data that it has changed, with no way back.
-fn check_no_update_is_on_trial(found: &[Object]) -> Result<(), CliError> {
-    for meta in found.iter().map(Object::meta) {
-        // An unreadable record must not keep a project from being removed.
-        let Ok(Some(record)) = UpdateRecord::of(meta) else { continue };
-        let Some((_, trial)) = record.closed_trial() else { continue };
-
-        return Err(CliError::failed(
-            format!("service {} is in an automatic update: {}", meta.name, trial.phase.activity()),
-            format!(
-                "nothing was changed. Try again after its end; see: minictl why deployment/{} -n {}",
-                meta.name, meta.namespace
-            ),
-        ));
-    }
-
     Ok(())
 }
 

@@ -11,6 +11,7 @@
 //! | `changes`, `closing`, `preview` | what `up` applies, closes and removes, and the output of a dry run |
 //! | `follow`, `stages`, `exits` | starts the services in order, and waits for them |
 //! | `restart` | what `up` restarts without a change in the files |
+//! | `trials` | refuses changes during an automatic update |
 //! | `handover` | keeps the old pods reachable during a rollout |
 //! | `annotations`, `origin`, `record` | the records on objects, and that of the last good `up` |
 //! | `images`, `engine`, `build_order` | builds and loads images |
@@ -58,6 +59,7 @@ mod stages;
 mod stored;
 #[cfg(test)]
 mod tests;
+mod trials;
 mod up;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches, Subcommand};

@@ -36,7 +36,7 @@ use super::images::ImageArgs;
 use super::notes::{self, NoteArgs};
 use super::pins::PullPolicy;
 use super::scope::{OrphanPolicy, ProjectScope};
-use super::{annotations, project, record, stored};
+use super::{annotations, project, record, stored, trials};
 
 /// The default of `--wait-timeout`.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -126,6 +126,7 @@ async fn bring_up(
     options: &ComposeUpArgs,
 ) -> Result<(), CliError> {
     let loaded = LoadedProject::read(connection, project, options).await?;
+    trials::check_none(&loaded.stored)?;
     let scope = loaded.scope(options)?;
     let context = loaded.context(connection, &scope, options);
     // The record is written last, so an unreadable one must be found now.

@@ -43,8 +43,6 @@ pub(super) struct BackupJob<'a> {
     pub max_pause: Duration,
     /// Whether other nodes capture their volumes at the same instant.
     pub is_synchronized: bool,
-    /// Whether an app waits for the capture.
-    pub reports_capture: bool,
 }
 
 /// A volume that is ready for the point-in-time capture.
@@ -101,10 +99,6 @@ impl BackupJob<'_> {
         } else {
             self.capture_with_other_nodes(prepared, &dirs, &output, &mut orders)?
         };
-        if self.reports_capture {
-            report(&output, &Report::Captured)?;
-        }
-
         let time_ms = volumes.iter().filter_map(|volume| volume.complete_until_ms).fold(captured_ms, i64::min);
 
         let mut snapshots = Vec::new();

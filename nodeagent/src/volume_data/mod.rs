@@ -189,7 +189,7 @@ impl ClaimData {
             Work::Promote { claim, snapshot, next_epoch } => link.report(&sealed(
                 self.with_lock(&claim, || standby::promote(claim_copies, &claim, snapshot, next_epoch))?,
             )),
-            Work::Backup { claims, backup, password, max_pause_ms, is_synchronized, reports_capture } => {
+            Work::Backup { claims, backup, password, max_pause_ms, is_synchronized } => {
                 let max_pause = Duration::from_millis(max_pause_ms);
                 let job = backup::BackupJob {
                     claim_copies,
@@ -199,7 +199,6 @@ impl ClaimData {
                     name: backup,
                     max_pause,
                     is_synchronized,
-                    reports_capture,
                 };
                 job.save(&password, link)
             }

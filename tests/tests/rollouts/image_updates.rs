@@ -2,7 +2,7 @@
 
 use minipod_tests::alert_receiver::AlertReceiver;
 use minipod_tests::app_registry::{push_version, start_with_registry};
-use minipod_tests::cluster::example;
+use minipod_tests::cluster::{Cluster, example, text};
 use minipod_tests::registry::Registry;
 
 use super::output_of;
@@ -11,6 +11,7 @@ const APP: &str = "deployment/notes";
 const READ_DATA: [&str; 5] = ["exec", APP, "--", "cat", "/data/versions"];
 const BUDGET: &str = "{apiVersion: policy/v1, kind: PodDisruptionBudget, metadata: {name: notes}, \
     spec: {minAvailable: 1, selector: {}}}";
+const MOVE: &str = "{apiVersion: minipod.dev/v1, kind: VolumeMove, metadata: {name: notes}, spec: {claim: notes}}";
 
 /// The example with short times. Each start appends its version to a file, and a bad one then exits.
 fn manifest(registry: &Registry) -> String {
@@ -25,6 +26,15 @@ fn manifest(registry: &Registry) -> String {
         manifest = manifest.replace(original, replacement);
     }
     manifest
+}
+
+async fn assert_trial_cannot_be_disturbed(cluster: &Cluster) {
+    let refusal = text(&cluster.minictl(&["scale", APP, "--replicas=0"]).stderr);
+    assert!(refusal.contains("cannot change during the automatic update"), "{refusal}");
+
+    cluster.create_all(MOVE).await;
+    cluster.until_output_has(&["describe", "volumemove/notes"], "waits for the end of an automatic update").await;
+    output_of(cluster, &["delete", "volumemove/notes"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -55,7 +65,13 @@ async fn an_update_waits_for_its_backup_reports_its_result_and_undoes_its_failur
     assert!(saved.contains(&format!("\"{tag}\"")) && saved.contains("VERSION=two"));
     std::fs::remove_file(archive).expect("removed");
 
+    // The taint keeps the trial from going on.
+    output_of(&cluster, &["taint", "node", "a", "b", "wait=yes:NoSchedule"]);
     push_version(&registry, "app:stable", "bad");
+    cluster.until_output_has(&["why", APP], "clients wait until the new version is healthy").await;
+    assert_trial_cannot_be_disturbed(&cluster).await;
+    output_of(&cluster, &["taint", "node", "a", "b", "wait-"]);
+
     let alerts = receiver.until_transition("ImageUpdateFailed", false).await;
     assert!(alerts.iter().any(|alert| alert.cause.contains("back on its old version and data")), "{alerts:?}");
     assert_eq!(output_of(&cluster, &READ_DATA), "one\ntwo\ntwo\n");

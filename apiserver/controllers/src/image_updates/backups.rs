@@ -5,7 +5,7 @@ use minipod_api_types::image_updates::{self, BACKUP_PURPOSE, BACKUP_TO, BackupPu
 use minipod_proto::{
     Kind,
     annotation_record::AnnotationRecord,
-    data_kinds::{self, BackupDestination, BackupPlan, CaptureStage, Phase, PlanSpec},
+    data_kinds::{self, BackupDestination, BackupPlan, Phase, PlanSpec},
     v1::ObjectMeta,
 };
 
@@ -75,30 +75,13 @@ fn plan_name(subject: &ObjectMeta, is_of_stopped_app: bool) -> String {
     name_with_suffix(&format!("update-{}", subject.name.replace('.', "-")), &suffix, MAX_NAME_CHARS)
 }
 
-/// How far the backup of a trial is.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum TrialBackupState {
-    /// It has no running attempt that has reached a stage.
-    NotPrepared,
-    Running(CaptureStage),
-    Complete(UpdateBackup),
-}
-
-pub(super) fn of_trial(subject: &UpdateSubject, update_id: &str, view: &dyn ClusterView) -> TrialBackupState {
+/// Whether the backup of a trial has saved all that it can while the app runs.
+pub(super) fn awaits_stop(subject: &UpdateSubject, update_id: &str, view: &dyn ClusterView) -> bool {
     let stored = view.get(Kind::BackupPlan, &subject.document.key_of(&plan_name(subject.meta(), true)));
-    let is_own = |plan: &BackupPlan| {
+    stored.and_then(|object| BackupPlan::read(&object)).is_some_and(|plan| {
         let purpose = BackupPurpose::read(&plan.metadata).ok().flatten();
-        purpose.is_some_and(|purpose| purpose.update == update_id) && plan.metadata.generation <= 1
-    };
-    let Some(plan) = stored.and_then(|object| BackupPlan::read(&object)).filter(is_own) else {
-        return TrialBackupState::NotPrepared;
-    };
-
-    match (plan.status.phase, plan.status.capture) {
-        (Phase::Succeeded, _) => TrialBackupState::Complete(backup_of(plan)),
-        (Phase::Copying, Some(stage)) => TrialBackupState::Running(stage),
-        _ => TrialBackupState::NotPrepared,
-    }
+        plan.status.awaits_stop && purpose.is_some_and(|purpose| purpose.update == update_id)
+    })
 }
 
 fn backup_of(BackupPlan { metadata, spec, status }: BackupPlan) -> UpdateBackup {

@@ -67,25 +67,18 @@ pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPl
     let Some(stored) = plan.require(stored_record(subject.meta())) else { return plan };
     let mut record = stored.clone();
     trial::remove_unused_policy(&subject, &stored, context, &mut plan);
-    let rolling_out = record.pending.as_mut().filter(|update| update.step == UpdateStep::RollingOut);
-    let is_uploading = rolling_out.is_some_and(|update| trial::follow_upload(&subject, update, context));
     if stored.closed_trial().is_some() {
         advance_trial(&subject, &mut record, context, &mut plan);
-    }
-
-    if record != stored {
-        plan.writes.push(PlannedWrite::Status(with_record(&subject, &record)));
-        return plan;
-    }
-    if record.closed_trial().is_some() && is_rolling_out(&record) {
-        return plan;
+        if record != stored {
+            plan.writes.push(PlannedWrite::Status(with_record(&subject, &record)));
+        }
+        if record != stored || is_rolling_out(&record) {
+            return plan;
+        }
     }
 
     let rolling_out = stored.pending.as_ref().filter(|_| is_rolling_out(&stored));
-    let restarts_dependents =
-        rolling_out.is_some_and(|update| dependents::restart(&subject, update, context, &mut plan));
-    // The result names the backup.
-    if restarts_dependents || is_uploading {
+    if rolling_out.is_some_and(|update| dependents::restart(&subject, update, context, &mut plan)) {
         plan.wake_at(context.now.plus_seconds(1));
         return plan;
     }

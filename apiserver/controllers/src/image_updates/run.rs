@@ -216,13 +216,13 @@ impl RunPlanner<'_> {
     /// Moves on to the rollout once all volumes that are writable at that moment have their backup.
     fn back_up(&mut self) -> Result<(), UpdateError> {
         let wanted = backups::wanted_plans(self.subject, &self.settings.destination, self.record, self.context.view)?;
-        let complete = backups::make(&wanted, self.context, self.plan)?;
+        let Some(backups) = backups::make(&wanted, self.context, self.plan)? else { return Ok(()) };
 
         let Some(update) = &mut self.record.pending else { return Ok(()) };
-        let may_roll_out = match complete {
-            _ if update.trial.is_some() => trial::begin_test(self.subject, update, self.context),
-            Some(backups) => trial::begin(self.subject, update, backups, self.context, self.plan),
-            None => false,
+        update.backups = backups;
+        let may_roll_out = match &mut update.trial {
+            Some(trial) => trial::begin_test(trial, self.context),
+            None => trial::begin(self.subject, update, self.context, self.plan),
         };
         if !may_roll_out {
             return Ok(());

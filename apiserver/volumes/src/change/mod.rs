@@ -172,6 +172,14 @@ fn is_committed(cluster: &Cluster, request: &ChangeRequest, status: &ChangeStatu
         .is_ok_and(|it| it.record().changed_by == status.meta.uid)
 }
 
+/// A move would keep the data from returning if the update fails. It waits without its locks, which that return needs.
+fn check_no_trial(cluster: &Cluster, group: &ClaimGroup) -> JobResult<()> {
+    match cluster.trial_phase(&group.claims) {
+        Some(_) => Err(JobError::wait("it waits for the end of an automatic update".to_owned())),
+        None => Ok(()),
+    }
+}
+
 enum AttemptOutcome {
     /// `None` if an earlier attempt has committed.
     Committed(Option<switch::SwitchOutcome>),
@@ -185,6 +193,10 @@ async fn attempt(cluster: &Cluster, request: &ChangeRequest, status: &ChangeStat
     let mut stopped = None;
     if !is_committed(cluster, request, status) {
         let wanted = request.group(cluster, status)?;
+        if matches!(request, ChangeRequest::Move(_)) && !request.is_promotion() {
+            check_no_trial(cluster, &wanted)?;
+        }
+
         let _guard = if request.is_promotion() {
             status.acquire_lock(cluster, uids(&wanted.claims), "the last step of another job").await
         } else {

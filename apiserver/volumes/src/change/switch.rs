@@ -22,6 +22,7 @@ use minipod_proto::{
 
 use super::{
     begin::Change,
+    check_no_trial,
     images::{ImagePuller, MOVE_TIMEOUT},
     retry_delay,
     source::Source,
@@ -237,6 +238,10 @@ impl Switch<'_> {
 
         // A promotion may have committed in the meantime.
         cluster.check_same_copies(claims).await?;
+        if !self.change.source.is_restore() {
+            check_no_trial(cluster, &self.change.group)?;
+        }
+
         let mut refusal = self.disruption_budget_violation().await?;
         if refusal.is_none() {
             let guard = self.status.acquire_lock(cluster, uids(claims), "a standby round").await;

@@ -122,7 +122,7 @@ pub fn scheduled(view: &dyn ClusterView, plan: &BackupPlan, now: Time) -> PlanSt
 ///
 /// Until the next scheduled run, attempts resume the unfinished backup, so that no work is repeated.
 pub fn status_at_start(plan: &BackupPlan, all: &[Manifest], now: Time) -> PlanStatus {
-    let mut status = PlanStatus { phase: Phase::Copying, capture: None, ..plan.status.clone() };
+    let mut status = PlanStatus { phase: Phase::Copying, awaits_stop: false, ..plan.status.clone() };
     let name = plan.status.unfinished.as_str();
     let stored = all.iter().find(|backup| backup.name == name);
     let began = status.unfinished_at.or(stored.map(|backup| Time::from_unix_ms(backup.time_ms)));

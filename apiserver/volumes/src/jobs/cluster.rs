@@ -11,6 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use minipod_api_types::update_trial::TrialPhase;
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_image_replicas::ImageReplicas;
 use minipod_apiserver_members::cluster_keys::KeyManager;
@@ -21,6 +22,7 @@ use minipod_apiserver_write::{
     chain::WriteChain,
     registry::{MAX_WRITE_ATTEMPTS, Registry, UpdateDecision, encode},
 };
+use minipod_decisions::closed_apps::ClosedApp;
 use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
@@ -200,6 +202,13 @@ impl Cluster {
     ) -> JobResult<()> {
         let change_claim = |_, claim: &mut Claim| Ok(claim.change_data(&change)?);
         self.change_claims(claims, &[], change_claim).await
+    }
+
+    /// The phase of the automatic update's trial that concerns one of these PVCs.
+    pub(crate) fn trial_phase(&self, claims: &[RecordedClaim]) -> Option<TrialPhase> {
+        let trial = ClosedApp::in_namespace(claims.first()?.namespace(), self.cache())?.trial;
+        let is_concerned = trial.data.iter().any(|item| claims.iter().any(|claim| claim.name() == item.claim));
+        is_concerned.then_some(trial.phase)
     }
 
     /// Fails if a PVC was deleted, or if its uid, node or epoch (directory generation) differs from `claims`. Writes

@@ -23,7 +23,7 @@ pub const GATED_FEATURES: &[GatedFeature] = &[
     GatedFeature { level: 2, feature: Feature::Field { definition: "VolumeRestoreSpec.path", paths: &["spec.path"] } },
     GatedFeature {
         level: closed_apps::LEVEL,
-        feature: Feature::Field { definition: "BackupPlanStatus.capture", paths: &["status.capture"] },
+        feature: Feature::Field { definition: "BackupPlanStatus.awaitsStop", paths: &["status.awaitsStop"] },
     },
     GatedFeature {
         level: in_place::LEVEL,

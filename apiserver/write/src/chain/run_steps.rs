@@ -7,6 +7,7 @@ use minipod_api_types::{DecodedObject, Service};
 use minipod_apiserver_http::notes;
 use minipod_apiserver_kinds::{self as kinds, ObjectDraft, Subresource, WriteContext, managed_fields};
 use minipod_apiserver_storage::error::ApiError;
+use minipod_decisions::{closed_apps, dependencies};
 use minipod_kube_schema::ineffective;
 use minipod_proto::{
     Kind, Resource,
@@ -204,6 +205,11 @@ impl<'a> Admission<'a> {
             Step::Resize if subresource == Subresource::Resize => {
                 if let Some((old, new)) = old.and_then(ObjectDraft::as_pod).zip(new.as_pod()) {
                     Box::pin(resize::check(registry, old, new)).await?;
+                }
+            }
+            Step::ClosedApp if dependencies::KINDS.contains(&kind) && old.is_some_and(|old| new.has_new_spec(old)) => {
+                if let Some(refusal) = closed_apps::change_refusal(new.meta(), &*registry.cache) {
+                    return Err(ApiError::Precondition(refusal));
                 }
             }
             Step::Editors if kind != Kind::Pod => Box::pin(editors::check(registry, old, new)).await?,

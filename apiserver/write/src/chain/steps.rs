@@ -67,6 +67,8 @@ pub enum Step {
     Expansion,
     /// Refuses a resize that the pod's node can never carry out.
     Resize,
+    /// Refuses a new spec for a workload in the trial of an automatic update.
+    ClosedApp,
     /// Keeps the users who may edit a namespace apart from workloads that would give them root on a node.
     Editors,
     /// Checks a pod or a template against the Pod Security Standard of its namespace.
@@ -142,6 +144,7 @@ const STEPS: &[Row] = &[
     Row { step: Step::LimitBounds, operations: &[Update], skipped_by: NOBODY },
     Row { step: Step::Expansion, operations: &[Update], skipped_by: NOBODY },
     Row { step: Step::Resize, operations: &[Update], skipped_by: NOBODY },
+    Row { step: Step::ClosedApp, operations: &[Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::Editors, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::PodSecurity, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::TypeChecking, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },

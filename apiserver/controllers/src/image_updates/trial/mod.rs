@@ -19,13 +19,12 @@ mod scope;
 pub(crate) use gate::gate_new_pods;
 use minipod_api_types::{
     Deployment,
-    image_updates::{ImageUpdate, UpdateBackup, UpdateRecord, UpdateStep},
+    image_updates::{ImageUpdate, UpdateRecord, UpdateStep},
     update_trial::{Trial, TrialPhase},
 };
 use minipod_decisions::closed_apps::{self, ClosedApp};
 use minipod_proto::{
     Kind,
-    data_kinds::CaptureStage,
     guarded_rollouts::{GuardVerdict, RolloutPhase},
     policies::{TRIAL_LABEL, TRIAL_POLICY},
     templates,
@@ -35,7 +34,7 @@ use scope::TrialNeed;
 use serde_json::json;
 
 use super::{
-    backups::{self, TrialBackupState},
+    backups,
     subject::{RolloutState, UpdateSubject},
 };
 use crate::{
@@ -71,17 +70,13 @@ impl TrialEffect {
     }
 }
 
-/// Begins a trial if the update needs one. `backups` are those of the running app. Returns whether the rollout may begin
-/// without a trial.
+/// Begins a trial if the update needs one. Returns whether the rollout may begin without a trial.
 pub(super) fn begin(
     subject: &UpdateSubject,
     update: &mut ImageUpdate,
-    backups: Vec<UpdateBackup>,
     context: &PlanContext,
     plan: &mut ControllerPlan,
 ) -> bool {
-    update.backups = backups;
-
     let policy = closed_apps::policy(&subject.meta().namespace, context.view);
     let is_taken = subject.sidecar.is_none() && policy.as_ref().is_some_and(|policy| !is_for(policy, subject, update));
 
@@ -110,31 +105,13 @@ pub(super) fn begin(
     !update.no_return.is_empty()
 }
 
-/// Ends [`TrialPhase::Copying`] once the nodes have the stopped app's data. Returns whether the rollout may begin.
-pub(super) fn begin_test(subject: &UpdateSubject, update: &mut ImageUpdate, context: &PlanContext) -> bool {
-    let state = backups::of_trial(subject, &update.id, context.view);
-    let is_captured =
-        matches!(state, TrialBackupState::Running(CaptureStage::Captured) | TrialBackupState::Complete(_));
-
-    let Some(trial) = update.trial.as_mut().filter(|trial| trial.phase == TrialPhase::Copying && is_captured) else {
-        return false;
-    };
-    trial.enter(TrialPhase::Testing, context.now);
-    true
-}
-
-/// Records the trial's backup once the nodes have uploaded it. Returns whether they are still at it.
-pub(super) fn follow_upload(subject: &UpdateSubject, update: &mut ImageUpdate, context: &PlanContext) -> bool {
-    let Some(trial) = update.trial.as_mut().filter(|trial| !trial.is_saved) else { return false };
-
-    match backups::of_trial(subject, &update.id, context.view) {
-        TrialBackupState::Complete(backup) => {
-            update.backups = vec![backup];
-            trial.is_saved = true;
-            false
-        }
-        state => state == TrialBackupState::Running(CaptureStage::Captured),
+/// Ends [`TrialPhase::Copying`], once its backup is complete. Returns whether the rollout may begin.
+pub(super) fn begin_test(trial: &mut Trial, context: &PlanContext) -> bool {
+    let is_stopped = trial.phase == TrialPhase::Copying;
+    if is_stopped {
+        trial.enter(TrialPhase::Testing, context.now);
     }
+    is_stopped
 }
 
 fn new_policy(subject: &UpdateSubject, update_id: &str) -> Object {
@@ -219,7 +196,6 @@ struct TrialPlanner<'a> {
 impl TrialPlanner<'_> {
     /// An error ends the trial.
     fn advance(&self, update: &mut ImageUpdate, plan: &mut ControllerPlan) -> Result<(), String> {
-        let backup = backups::of_trial(self.subject, &update.id, self.context.view);
         let Some(trial) = &mut update.trial else { return Ok(()) };
         let now = self.context.now;
 
@@ -229,13 +205,12 @@ impl TrialPlanner<'_> {
         }
 
         match trial.phase {
-            TrialPhase::Preparing if backup != TrialBackupState::NotPrepared => trial.enter(TrialPhase::Stopping, now),
+            TrialPhase::Preparing if backups::awaits_stop(self.subject, &update.id, self.context.view) => {
+                trial.enter(TrialPhase::Stopping, now);
+            }
             TrialPhase::Stopping if self.stop_pods(plan) => trial.enter(TrialPhase::Copying, now),
             TrialPhase::Testing => self.judge(trial)?,
-            TrialPhase::Discarding if !trial.is_saved && backup == TrialBackupState::NotPrepared => {
-                return Err("the backup of the stopped app has failed".to_owned());
-            }
-            TrialPhase::Discarding if self.stop_pods(plan) && trial.is_saved => {
+            TrialPhase::Discarding if self.stop_pods(plan) => {
                 self.check_undisturbed("")?;
                 trial.enter(TrialPhase::Restoring, now);
             }

@@ -47,23 +47,12 @@ struct NodePart<'a> {
     sources: Vec<BackupSource>,
 }
 
-/// The optional steps of [`Work::Backup`].
-#[derive(Clone, Copy)]
-struct NodeSteps {
-    is_synchronized: bool,
-    reports_capture: bool,
-}
-
 pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<Vec<ClaimCopy>> {
     let cluster = &*run.cluster;
     let namespace = request.claims.first().map_or("", |claim| claim.namespace());
     let trial = TrialBackup::of(run)?;
-    if let Some(trial) = &trial {
-        trial.has_app_stopped()?;
-    } else {
-        let _progress_message = run.destination.step(namespace, "an automatic update is on trial");
-        trials::until_test_has_ended(cluster, request.claims).await;
-    }
+    let _progress_message = run.destination.step(namespace, "an automatic update is on trial");
+    trials::until_test_has_ended(cluster, request.claims).await;
 
     let _progress_message = run.destination.step(namespace, "a move, a restore or another backup uses a PVC");
     let _guard = cluster.locks.take(backup_lock_names(request.claims)).await;
@@ -89,9 +78,7 @@ pub async fn save(run: &BackupRun, request: SaveClaimsRequest<'_>) -> JobResult<
         return Err(JobError::wait("it has moved during its backup".to_owned()));
     }
 
-    if trial.is_none() {
-        trials::check_data_stays(cluster, &claims)?;
-    }
+    trials::check_data_stays(cluster, &claims)?;
 
     let mut copies = Vec::new();
     for (part, report) in parts.into_iter().zip(reports) {
@@ -126,11 +113,11 @@ async fn save_parts(
     parts: &[NodePart<'_>],
     trial: Option<&TrialBackup<'_>>,
 ) -> JobResult<Vec<Option<Report>>> {
-    let steps = NodeSteps { is_synchronized: parts.len() > 1 || trial.is_some(), reports_capture: trial.is_some() };
-    let mut agents = try_join_all(parts.iter().map(|part| start(run, request, part, steps))).await?;
+    let is_synchronized = parts.len() > 1 || trial.is_some();
+    let mut agents = try_join_all(parts.iter().map(|part| start(run, request, part, is_synchronized))).await?;
     pause_at_failpoint("saving", &run.plan.metadata.name).await;
 
-    if steps.is_synchronized {
+    if is_synchronized {
         expect_from_all(run, parts, &mut agents, &Report::Prepared).await?;
         if let Some(trial) = trial {
             trial.until_app_has_stopped().await?;
@@ -140,12 +127,6 @@ async fn save_parts(
         // No pod thaws before all are frozen.
         expect_from_all(run, parts, &mut agents, &Report::Frozen).await?;
         join_all(agents.iter().map(|agent| agent.order(Order::Thaw))).await;
-    }
-
-    if let Some(trial) = trial {
-        expect_from_all(run, parts, &mut agents, &Report::Captured).await?;
-        trial.finish_capture(request.claims.len()).await?;
-        pause_at_failpoint("captured", &run.plan.metadata.name).await;
     }
 
     try_join_all(agents.iter_mut().map(|agent| until_report(run, agent))).await
@@ -168,7 +149,7 @@ async fn start(
     run: &BackupRun,
     request: &SaveClaimsRequest<'_>,
     part: &NodePart<'_>,
-    NodeSteps { is_synchronized, reports_capture }: NodeSteps,
+    is_synchronized: bool,
 ) -> JobResult<NodeTask> {
     let tunnels = &run.cluster.tunnels;
     let copies: Vec<CopyName> = part.sources.iter().map(|source| source.claim.clone()).collect();
@@ -187,7 +168,6 @@ async fn start(
         password: request.target.password.clone(),
         max_pause_ms: u64::from(request.max_pause_seconds) * 1_000,
         is_synchronized,
-        reports_capture,
     };
     let mut agent = NodeTask::start(tunnels, part.node, &work).await.map_err(JobError::into_retryable)?;
     run.count(Arc::clone(&agent.progress), total_bytes);

@@ -17,7 +17,7 @@ use minipod_component_base::lock;
 use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
-    data_kinds::{BackupPlan, CaptureStage, Hook, Phase, PlanStatus},
+    data_kinds::{BackupPlan, Hook, Phase, PlanStatus},
     v1::Pod,
 };
 
@@ -83,10 +83,10 @@ impl BackupRun {
         (done_bytes, parts.iter().map(|(_, total)| total).sum())
     }
 
-    /// Tells the trial of an automatic update how far its backup is.
-    pub async fn report_stage(&self, stage: CaptureStage) -> JobResult<()> {
+    /// Tells the trial of an automatic update to stop its app.
+    pub async fn request_stop(&self) -> JobResult<()> {
         let mut written = self.status.lock().await;
-        written.capture = Some(stage);
+        written.awaits_stop = true;
         self.cluster.write_status(self.plan.kind(), &self.plan.metadata, &*written).await
     }
 

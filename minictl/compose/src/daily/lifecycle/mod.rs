@@ -24,6 +24,7 @@ use super::{edited_files, stopped};
 use crate::docker_data::{self, DockerSharingArgs};
 use crate::docker_versions::{self, EngineArgs};
 use crate::record::StartCondition;
+use crate::trials;
 
 /// How long a workload may take to stop or to start, in addition to its grace period.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -76,6 +77,7 @@ pub async fn stop(
     options: &ComposeStopArgs,
 ) -> Result<(), CliError> {
     let project = DeployedProject::read_with_order(connection, project, &options.services).await?;
+    trials::check_none(&project.workloads)?;
     let selected = project.select(&options.services);
     let chosen = order::workloads_of(&selected);
 

@@ -7,7 +7,7 @@ use minipod_proto::{
     Kind, Resource,
     annotation_record::AnnotationRecord,
     container_exits,
-    data_kinds::{BackupPlan, CaptureStage, Phase, VolumeRestore},
+    data_kinds::{BackupPlan, Phase, VolumeRestore},
     guarded_rollouts::RolloutPhase,
     host_paths::HostPaths,
     planned_gaps::PlannedGap,
@@ -175,24 +175,20 @@ impl App {
             let plan = format!("BackupPlan {}", metadata.name);
             let is_copying = self.closed().is_some_and(|app| app.trial.phase == TrialPhase::Copying);
 
-            match status.capture {
-                _ if status.phase.is_finished() => {}
-                _ if !metadata.name.ends_with("-stopped") => {
-                    self.finish(&plan, "phase: Succeeded, lastBackup: running")
-                }
-                None => {
-                    assert_eq!(self.pods_of("a").len(), 1, "the app serves until its backup is prepared");
-                    self.world.cluster.patch(&plan, "status: {phase: Copying, capture: Prepared}");
-                }
-                Some(CaptureStage::Prepared) if is_copying => {
-                    self.assert_stopped();
-                    self.world.cluster.patch(&plan, "status: {capture: Captured}");
-                }
-                Some(CaptureStage::Prepared) => {}
-                Some(CaptureStage::Captured) if self.upload_s > 0 => self.upload_s -= 1,
-                Some(CaptureStage::Captured) => {
-                    self.finish(&plan, &format!("phase: {:?}, lastBackup: stopped", self.upload_outcome));
-                }
+            if status.phase.is_finished() {
+                continue;
+            }
+
+            if !metadata.name.ends_with("-stopped") {
+                self.finish(&plan, "phase: Succeeded, lastBackup: running");
+            } else if !status.awaits_stop {
+                assert_eq!(self.pods_of("a").len(), 1, "the app serves until its backup is prepared");
+                self.world.cluster.patch(&plan, "status: {phase: Copying, awaitsStop: true}");
+            } else if is_copying && self.upload_s > 0 {
+                self.upload_s -= 1;
+            } else if is_copying {
+                self.assert_stopped();
+                self.finish(&plan, &format!("phase: {:?}, lastBackup: stopped", self.upload_outcome));
             }
         }
     }
@@ -373,27 +369,17 @@ fn the_old_version_serves_again_if_the_last_backup_hangs() {
 }
 
 #[test]
-fn only_a_restore_waits_for_the_upload_and_none_follows_a_failed_one() {
-    let mut good = App::probed();
-    good.upload_s = 100;
-    good.update_to("good-2").run(50).assert_serves("good-2");
-    assert_eq!(good.run(100).world.update_result().update.backups[0].name, "stopped");
-
-    let mut bad = App::new(CLIENT);
-    bad.upload_s = 100;
-    assert_eq!(bad.update_to("exits").run(90).phases.last(), Some(&TrialPhase::Discarding));
-    bad.run(100).assert_serves("good");
-    assert_eq!(bad.restored, ["data"]);
+fn the_new_version_starts_only_after_a_complete_backup_of_the_stopped_app() {
+    let mut slow = App::new(CLIENT);
+    slow.upload_s = 60;
+    assert_eq!(slow.update_to("exits").run(50).phases.last(), Some(&TrialPhase::Copying));
+    slow.run(150).assert_serves("good");
+    assert_eq!(slow.restored, ["data"]);
 
     let mut unsaved = App::new(CLIENT);
     unsaved.upload_outcome = Phase::Failed;
-    unsaved.update_to("exits").run(150);
-    assert_eq!((unsaved.world.verdict().phase, unsaved.restored.len()), (RolloutPhase::Held, 0));
-    let update = unsaved.world.update_result().update;
-    assert!(
-        update.no_return.contains("backup of the stopped app") && update.backups[0].name == "running",
-        "{update:?}"
-    );
+    unsaved.update_to("exits").run(100).assert_serves("good");
+    assert_eq!(unsaved.phases.last(), Some(&TrialPhase::Copying));
 }
 
 #[test]
