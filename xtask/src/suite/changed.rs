@@ -32,7 +32,7 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("apiserver/src/tasks/snapshots/", "secrets store store_snapshots"),
     ("apiserver/storage/", "recovery secrets secure_etcd upgrade"),
     ("apiserver/tunnels/", "access rollouts replicas"),
-    ("apiserver/volumes/", "volume_data lost_claims storage"),
+    ("apiserver/volumes/", "volume_data app_move_faults lost_claims storage"),
     ("apiserver/write/", "bad_input costs gangs_and_preemption kubectl resize schedulers"),
     ("client/", "recovery replicas"),
     ("deploy/examples/", "examples"),
