@@ -10,7 +10,7 @@ use crate::unsupported_keys::SERVICE_KEYS;
 
 /// One entry for each field of a service's model.
 const SAMPLES: &str = "build: .; pull_policy: always; platform: linux/arm64; \
-    command: ${A:-a}; entrypoint: ${A:-a}; \
+    command: $HOME; entrypoint: $HOME; \
     environment: [A=b]; working_dir: /a; user: a; group_add: [7]; init: true; tty: true; stdin_open: true; \
     stop_signal: SIGINT; stop_grace_period: 1m; pre_start: [{command: a}]; \
     post_start: [{command: a}]; pre_stop: [{command: a}]; \
