@@ -349,10 +349,12 @@ async fn no_command_interrupts_the_trial_of_an_update() {
         let record = json!({"uid": uid, "pending": {"trial": {"phase": phase}}}).to_string();
         change(&fake, "db", json!({"metadata": {"annotations": {"minipod.dev/update-record": record}}})).await;
 
-        for command in ["up", "stop"].into_iter().filter(|_| stays) {
-            let revision = fake.revision();
-            fails_with(&compose(&fake, &dir, command).await, "is in an automatic update");
-            assert_eq!(fake.revision(), revision);
+        if stays {
+            for command in ["up", "stop"] {
+                let revision = fake.revision();
+                fails_with(&compose(&fake, &dir, command).await, "is in an automatic update");
+                assert_eq!(fake.revision(), revision);
+            }
         }
 
         let ran = compose(&fake, &dir, "down").await;

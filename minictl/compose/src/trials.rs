@@ -1,5 +1,5 @@
 //! Keeps `up`, `stop` and `down` from interrupting the trial of an automatic update. The untested version would stay
-//! with the data that it has changed. The API server refuses each change too, but only after earlier ones are made.
+//! with the data that it has changed. The API server refuses a new spec too, but only after earlier changes are made.
 
 use minictl_core::error::CliError;
 use minipod_api_types::image_updates::UpdateRecord;

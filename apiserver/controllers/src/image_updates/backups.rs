@@ -84,15 +84,6 @@ pub(super) fn awaits_stop(subject: &UpdateSubject, update_id: &str, view: &dyn C
     })
 }
 
-fn backup_of(BackupPlan { metadata, spec, status }: BackupPlan) -> UpdateBackup {
-    UpdateBackup {
-        namespace: metadata.namespace,
-        destination: spec.destination,
-        name: status.last_backup,
-        time: status.last_backup_at,
-    }
-}
-
 fn find_destination(name: &str, namespace: &str, view: &dyn ClusterView) -> Result<String, UpdateError> {
     let objects = view.list(Kind::BackupDestination, "");
     let all: Vec<BackupDestination> = objects.iter().filter_map(|object| BackupDestination::read(object)).collect();
@@ -131,8 +122,7 @@ pub(super) fn make(
         }
 
         // An edited plan may exclude data.
-        let stored = BackupPlan::read(&object).unwrap_or_default();
-        let status = &stored.status;
+        let BackupPlan { spec, status, .. } = BackupPlan::read(&object).unwrap_or_default();
         if Ok(&purpose) != BackupPurpose::read(&wanted.metadata).as_ref() || object.meta().generation > 1 {
             plan.delete(&object);
         } else if status.phase == Phase::Failed {
@@ -143,7 +133,9 @@ pub(super) fn make(
                 stale.push(object);
             }
 
-            complete.push(backup_of(stored));
+            let namespace = wanted.metadata.namespace.clone();
+            let time = status.last_backup_at;
+            complete.push(UpdateBackup { namespace, destination: spec.destination, name: status.last_backup, time });
         }
     }
 

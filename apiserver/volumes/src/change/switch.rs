@@ -108,19 +108,20 @@ impl Switch<'_> {
             pause_at_failpoint("copying", &subject).await;
         }
 
-        let (_guard, reading) = self.copy_until_pods_may_stop().await?.unzip();
+        let (_guard, mut reading) = self.copy_until_pods_may_stop().await?.unzip();
         pause_at_failpoint("copied", &subject).await;
         let since = Instant::now();
         let hold = self.hold().await?;
         pause_at_failpoint("held", &subject).await;
 
         let pods = self.present().bound_pods().filter(|pod| !pod.is_terminating()).count();
-        let _reading = if self.change.ended.is_some() {
+        if self.change.ended.is_some() {
             self.give_up_pods().await?;
-            reading.or_else(|| self.exclude_backups())
         } else {
-            self.stop_pods(reading).await?
-        };
+            self.stop_pods(&mut reading).await?;
+        }
+
+        let _reading = reading.or_else(|| self.exclude_backups());
         Box::pin(self.rescue_last_writes()).await?;
         if Bug::OldCopyDeletedEarly.is_injected() {
             self.delete_old_copies().await?;
@@ -248,7 +249,9 @@ impl Switch<'_> {
             // A disruption budget that denies eviction after the PVCs are locked fails the change, so check it again
             // now.
             refusal = self.disruption_budget_violation().await?;
-            if let Some(reading) = cluster.locks.try_take(backup_lock_names(claims)).filter(|_| refusal.is_none()) {
+            if refusal.is_none()
+                && let Some(reading) = self.exclude_backups()
+            {
                 return Ok(Some((guard, reading)));
             }
         }
@@ -395,24 +398,22 @@ impl Switch<'_> {
 
     /// Stops the pods, and waits for that. `reading` locks backups out of the PVCs. A backup that starts while it is
     /// released fails at the commit, and is retried.
-    async fn stop_pods(&self, mut reading: Option<NamedLockGuard>) -> JobResult<Option<NamedLockGuard>> {
+    async fn stop_pods(&self, reading: &mut Option<NamedLockGuard>) -> JobResult<()> {
         let order = StopOrder::of(&Vec::from_iter(self.present().bound_pods()), self.cluster.cache());
         let begun = Instant::now();
         loop {
             let pod = self.evict_next(&order).await?;
             if pod.is_none() && !self.is_used().await? {
-                break;
+                return Ok(());
             }
 
             if begun.elapsed() > BACKUPS_WAIT {
-                reading = None;
+                *reading = None;
                 let pod = pod.as_deref().unwrap_or("a deleted pod");
                 self.status.set(Phase::Switching, format!("it waits for the end of {pod}"));
             }
             tokio::time::sleep((begun.elapsed() / 20).clamp(POLL, MAX_POLL)).await;
         }
-
-        Ok(reading.or_else(|| self.exclude_backups()))
     }
 
     fn exclude_backups(&self) -> Option<NamedLockGuard> {

@@ -333,8 +333,11 @@ impl<'a> NamespaceClaims<'a> {
         }
 
         // The paths of another namespace have another root.
-        let present = existing.map(PersistentVolumeClaim::host_paths).transpose()?.flatten();
-        let present = present.filter(|_| !self.is_test_restore());
+        let mut present = existing.map(PersistentVolumeClaim::host_paths).transpose()?.flatten();
+        if self.is_test_restore() {
+            present = None;
+        }
+
         for (path, earlier) in source.lost_paths(self.all) {
             if present.as_ref().is_none_or(|present| present.covers(path)) {
                 warnings.push(format!(

@@ -249,9 +249,10 @@ impl TrialPlanner<'_> {
             return Err(format!("this step has timed out: {}", trial.phase.activity()));
         }
 
-        let exposed = self.running.iter().map(|(_, pod)| pod.meta()).find(|pod| !self.app.has_started(pod));
-        if let Some(pod) = exposed.filter(|_| !trial.phase.has_old_pods()) {
-            return Err(format!("pod {} may have admitted clients", pod.name));
+        if !trial.phase.has_old_pods()
+            && let Some((_, pod)) = self.running.iter().find(|(_, pod)| !self.app.has_started(pod.meta()))
+        {
+            return Err(format!("pod {} may have admitted clients", pod.meta().name));
         }
         if trial.has_returned {
             return Ok(());

@@ -172,13 +172,12 @@ impl App {
     fn finish_backups(&mut self) {
         for stored in self.world.cluster.context().view.list(Kind::BackupPlan, "") {
             let BackupPlan { metadata, status, .. } = BackupPlan::read(&stored).expect("a plan");
-            let plan = format!("BackupPlan {}", metadata.name);
-            let is_copying = self.closed().is_some_and(|app| app.trial.phase == TrialPhase::Copying);
-
             if status.phase.is_finished() {
                 continue;
             }
 
+            let plan = format!("BackupPlan {}", metadata.name);
+            let is_copying = self.closed().is_some_and(|app| app.trial.phase == TrialPhase::Copying);
             if !metadata.name.ends_with("-stopped") {
                 self.finish(&plan, "phase: Succeeded, lastBackup: running");
             } else if !status.awaits_stop {
