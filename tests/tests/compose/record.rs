@@ -71,12 +71,12 @@ async fn old_pods_serve_through_a_failed_port_change_and_down_keeps_the_order() 
     shell.save("compose.yaml", &file("httpd -f -p 90 -h /tmp & wait", 90));
     shell.output_of("minictl scale deployment/app -n shop --replicas 0");
     compose("up");
-    assert_eq!(wait::blocking("the new version", || shell.run(&fetch)), "90\n");
+    // The old pod answers until the node's rules have dropped it.
+    wait::until_true("the new version", || shell.output_of(&fetch) == "90\n").await;
 
     shell.output_of("minictl rollout undo deployment/web -n shop");
     wait::until_true("the first version again", || shell.run(&fetch).is_ok_and(|page| page == "80\n")).await;
     compose("up");
-    // That revision has served, so no observation gives the node's rules the time to follow.
     wait::until_true("the new version again", || shell.run(&fetch).is_ok_and(|page| page == "90\n")).await;
     assert!(compose("ps web").contains("8080->90/tcp"));
     shell.output_of("minictl exec deployment/app -n shop -- rm -f /out/saved");
