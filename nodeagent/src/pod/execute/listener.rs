@@ -2,6 +2,7 @@
 //! During an overlapping update two versions share a port, and either may respond to a probe. So the agent looks for a
 //! listening socket among the open files of the new version's processes.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
@@ -19,6 +20,8 @@ const POLL_DELAYS_MS: [u64; 6] = [10, 20, 50, 120, 300, 500];
 const MIN_UPTIME: Duration = Duration::from_secs(1);
 /// `TCP_LISTEN` as /proc/net/tcp prints it (proc_net(5)).
 const LISTEN: &str = "0A";
+/// `TCP_ESTABLISHED`, `TCP_SYN_RECV` and `TCP_CLOSE_WAIT`: the states in which a client may still await a response.
+const OPEN_STATES: [&str; 3] = ["01", "03", "08"];
 
 /// Returns [`StepOutput::Listens`], or after a second [`StepOutput::Nothing`].
 pub(super) async fn wait(context: &StepContext, name: &str, attempt: u32) -> Result<StepOutput, StepError> {
@@ -76,6 +79,30 @@ pub(crate) fn has_listener(pids: &[u32], ports: &[u16]) -> bool {
     open.any(|file| fs::read_link(file.path()).is_ok_and(|target| sockets.contains(&target)))
 }
 
+/// Whether a client is connected to a port that listens in the network namespace of this process, or that is unknown.
+pub(crate) fn may_have_client(pid: u32) -> bool {
+    let Ok(ipv4) = File::open(format!("/proc/{pid}/net/tcp")) else { return true };
+    let ipv6 = File::open(format!("/proc/{pid}/net/tcp6"));
+
+    [ipv4].into_iter().chain(ipv6).any(|table| has_client(BufReader::new(table).lines().map_while(Result::ok)))
+}
+
+/// The kernel's table has the listeners first.
+fn has_client(mut lines: impl Iterator<Item = String>) -> bool {
+    let mut listening = BTreeSet::new();
+
+    lines.any(|line| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let [_, local, _, state, ..] = fields[..] else { return false };
+        let port = local.rsplit(':').next().unwrap_or_default();
+
+        if state == LISTEN {
+            listening.insert(port.to_owned());
+        }
+        OPEN_STATES.contains(&state) && listening.contains(port)
+    })
+}
+
 /// The port of a listening socket, and the target of its symlink in /proc/PID/fd.
 fn listener(line: &str) -> Option<(u16, PathBuf)> {
     let fields: Vec<&str> = line.split_whitespace().collect();
@@ -90,6 +117,19 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
+
+    #[test]
+    fn only_an_open_connection_to_a_listener_is_a_client() {
+        for (connection, is_client) in [
+            ("0A4C0002:0050 0A4C0001:D431 01", true),
+            ("0A4C0002:0050 0A4C0001:D431 03", true),
+            ("0A4C0002:0050 0A4C0001:D431 06", false),
+            ("0A4C0002:D431 0A4C0001:0050 01", false),
+        ] {
+            let table = ["0: 00000000:0050 00000000:0000 0A".to_owned(), format!("1: {connection}")];
+            assert_eq!(has_client(table.into_iter()), is_client, "{connection}");
+        }
+    }
 
     #[test]
     fn only_the_socket_owner_counts_as_listening() {

@@ -7,6 +7,8 @@ use minipod_nodeagent_dns::TTL_S;
 const LONGEST_MS: u64 = 15_000;
 /// The time for the last connections to arrive and send their requests.
 const SETTLE_MS: u64 = 1_000;
+/// The time for the last connections to arrive. A pod that then has none waits for no request.
+const ARRIVAL_MS: u64 = 200;
 /// The shortest time that other nodes get if they cannot confirm a change.
 const SHORTEST_ESTIMATE_MS: u64 = 2_000;
 
@@ -31,9 +33,20 @@ pub struct DrainProgress {
     pub responded_ms: Option<u64>,
     /// Whether all ready nodes have confirmed the removal.
     pub is_confirmed: bool,
+    /// When the pod was found without a client, at least [`ARRIVAL_MS`] after the confirmation.
+    pub idle_ms: Option<u64>,
 }
 
 impl DrainProgress {
+    /// Whether the drain would end now if the pod had no client.
+    #[must_use]
+    pub fn waits_for_clients(&self, passed_ms: u64) -> bool {
+        self.is_confirmed
+            && self.idle_ms.is_none()
+            && !self.has_dns_alternative
+            && self.responded_ms.is_some_and(|responded_ms| passed_ms >= responded_ms + ARRIVAL_MS)
+    }
+
     /// The drain time by what is known so far. The containers keep at least half of their grace period.
     #[must_use]
     pub fn length_ms(&self, grace_ms: u64) -> u64 {
@@ -47,7 +60,7 @@ impl DrainProgress {
             return Some(removed_ms);
         }
 
-        let mut needed_ms = self.responded_ms? + SETTLE_MS;
+        let mut needed_ms = (self.responded_ms? + SETTLE_MS).min(self.idle_ms.unwrap_or(u64::MAX));
         if !self.is_confirmed {
             needed_ms = needed_ms.max(estimate_ms(removed_ms));
         }
@@ -70,12 +83,14 @@ mod tests {
             removed_ms: Some(100),
             responded_ms: Some(200),
             is_confirmed: true,
+            idle_ms: None,
         };
         let unconfirmed = DrainProgress { is_confirmed: false, ..confirmed };
         let headless = DrainProgress { is_proxied: false, ..confirmed };
 
         for (case, progress, expected_ms) in [
             ("quick nodes", confirmed, 1_200),
+            ("no client", DrainProgress { idle_ms: Some(400), ..confirmed }, 400),
             ("a slow node", DrainProgress { responded_ms: Some(9_000), ..confirmed }, 10_000),
             ("a stalled node", DrainProgress { responded_ms: None, ..unconfirmed }, 15_000),
             ("an old node", unconfirmed, 2_100),
@@ -87,6 +102,16 @@ mod tests {
             assert_eq!(progress.length_ms(60_000), expected_ms, "{case}");
             assert_eq!(progress.length_ms(3_000), expected_ms.min(1_500), "{case}, with a short grace period");
         }
+    }
+
+    #[test]
+    fn only_a_pod_that_no_connection_can_reach_any_more_counts_as_idle() {
+        let confirmed = DrainProgress { responded_ms: Some(200), is_confirmed: true, ..DrainProgress::default() };
+
+        assert!(confirmed.waits_for_clients(400));
+        assert!(!confirmed.waits_for_clients(399));
+        assert!(!DrainProgress { is_confirmed: false, ..confirmed }.waits_for_clients(400));
+        assert!(!DrainProgress { has_dns_alternative: true, ..confirmed }.waits_for_clients(400));
     }
 
     #[test]

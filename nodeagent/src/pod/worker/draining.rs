@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use minipod_podshim::cgroup::Cgroups;
 use minipod_proto::Resource;
 use minipod_proto::v1::AwaitRoutingRequest;
 use minipod_proto::v1::routing_client::RoutingClient;
@@ -11,17 +12,22 @@ use tokio::task::JoinSet;
 
 use super::Worker;
 use crate::clock::boot_ms;
+use crate::pod::execute::listener::may_have_client;
 use crate::pod::host::PodHost;
 use crate::pod::plan::drain::DrainProgress;
 
 /// How often a draining pod checks its progress.
 const CHECK_MS: u64 = 100;
+/// The interval while it awaits a result, during the first [`QUICK_CHECKS_MS`]. Clients may be waiting for its successor.
+const QUICK_CHECK_MS: u64 = 20;
+const QUICK_CHECKS_MS: u64 = 1_000;
 /// How long to wait for a session, if the agent is between two API servers.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest drain before a restart. The pod may remain an endpoint: it does not depend on every injected sidecar.
 const LONGEST_RESTART_DRAIN_MS: u64 = 3_000;
 
 /// The state of a draining pod.
+#[derive(Default)]
 pub(super) struct PodDrain {
     progress: DrainProgress,
     /// The keys of the headless Services that have listed the pod.
@@ -31,6 +37,8 @@ pub(super) struct PodDrain {
     lasting_services: Vec<String>,
     /// Runs [`await_other_nodes`].
     request: JoinSet<bool>,
+    /// Finds out whether the pod may still have a client.
+    client_check: JoinSet<bool>,
     /// `None`: the pod is deleted.
     restart: Option<Restart>,
 }
@@ -64,8 +72,7 @@ impl Worker {
         self.record_listener_for_successor(proxying.iter().map(|service| service.key.clone()).collect());
 
         let progress = DrainProgress { is_proxied, ..DrainProgress::default() };
-        let request = JoinSet::new();
-        self.drain = Some(Box::new(PodDrain { progress, headless_services, lasting_services, request, restart: None }));
+        self.drain = Some(Box::new(PodDrain { progress, headless_services, lasting_services, ..PodDrain::default() }));
         progress.length_ms(grace_ms)
     }
 
@@ -108,8 +115,25 @@ impl Worker {
             drain.request.spawn(await_other_nodes(Arc::clone(&self.host)));
         }
 
+        if drain.progress.waits_for_clients(passed_ms) && drain.client_check.is_empty() {
+            drain.client_check.spawn_blocking(self.client_check());
+        }
+
+        let is_awaiting = !drain.request.is_empty() || !drain.client_check.is_empty();
         self.drain = Some(drain);
-        Some(now_ms + CHECK_MS)
+        Some(now_ms + if is_awaiting && passed_ms < QUICK_CHECKS_MS { QUICK_CHECK_MS } else { CHECK_MS })
+    }
+
+    fn client_check(&self) -> impl FnOnce() -> bool + use<> {
+        let host = Arc::clone(&self.host);
+        let uid = self.uid.clone();
+        let runs = Vec::from_iter(self.pod.spec().containers.iter().map(|own| self.run_cgroup_name(&own.name)));
+
+        move || {
+            let Ok(cgroups) = Cgroups::detect() else { return true };
+            let pod_cgroup = cgroups.pod(host.cgroup_root(), &uid.0);
+            runs.iter().flat_map(|run| pod_cgroup.child(run).processes()).next().is_none_or(may_have_client)
+        }
     }
 }
 
@@ -131,6 +155,9 @@ impl PodDrain {
         if let Some(outcome) = self.request.try_join_next() {
             self.progress.responded_ms = Some(passed_ms);
             self.progress.is_confirmed = outcome.unwrap_or(false);
+        }
+        if let Some(Ok(false)) = self.client_check.try_join_next() {
+            self.progress.idle_ms = Some(passed_ms);
         }
     }
 }
