@@ -8,7 +8,7 @@ use minipod_proto::{
     annotation_record::{AnnotationRecord, RecordError},
     data_kinds::Author,
     duration,
-    guarded_rollouts::path_of,
+    guarded_rollouts::{GuardVerdict, RolloutPhase, path_of},
     names,
     problem::Problem,
     v1::{ObjectMeta, Time},
@@ -151,6 +151,17 @@ pub struct UpdateRecord {
 
 impl AnnotationRecord for UpdateRecord {
     const KEY: &'static str = RECORD;
+}
+
+/// The verdict of a Deployment that still runs a failed update which began with this backup. A restore of the backup
+/// undoes that update. An unreadable record gives `None`, because it must not prevent a restore.
+#[must_use]
+pub fn held_after_backup(deployment: &ObjectMeta, backup: &str) -> Option<GuardVerdict> {
+    let result = UpdateRecord::of(deployment).ok()??.last_result.filter(|result| result.is_unresolved)?;
+    let verdict = GuardVerdict::of(deployment).ok()??;
+
+    let has_backup = result.update.backups.iter().any(|own| own.name == backup);
+    (has_backup && verdict.phase == RolloutPhase::Held).then_some(verdict)
 }
 
 impl UpdateRecord {

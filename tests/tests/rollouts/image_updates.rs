@@ -86,9 +86,19 @@ async fn an_update_waits_for_its_backup_reports_its_result_and_undoes_its_failur
     assert!(why.contains("poddisruptionbudget/notes"), "{why}");
     cluster.until_output_has(&["problems"], restore[2]).await;
 
+    output_of(&cluster, &["rollout", "pause", APP]);
+    let refusal = text(&cluster.minictl(&restore).stderr);
+    assert!(refusal.contains("would change the restored data, and it is paused"), "{refusal}");
+    output_of(&cluster, &["rollout", "resume", APP]);
+
     output_of(&cluster, &["delete", "pdb", "notes"]);
     output_of(&cluster, &restore);
     cluster.until_output_has(&READ_DATA, "one\ntwo\ntwo\ntwo\n").await;
     cluster.until_output_has(&["describe", APP], "which was tried or skipped before").await;
+
+    // The old version has not written to the data that was replaced.
+    output_of(&cluster, &["volume", "undo", "notes"]);
+    cluster.until_output_has(&READ_DATA, "bad-again\ntwo\n").await;
+    assert!(output_of(&cluster, &READ_DATA).ends_with("bad-again\ntwo\n"));
     cluster.local.stop().expect("taken down");
 }

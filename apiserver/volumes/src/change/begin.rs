@@ -69,6 +69,8 @@ pub struct Change {
     pub slot: Option<JobSlot>,
     /// A message for each image that the restore's target node cannot get.
     pub missing_images: Vec<String>,
+    /// The backup that replaces the namespace's own data. The failed updates that began with it are undone.
+    pub returns_to_backup: Option<String>,
 }
 
 pub enum BeginOutcome {
@@ -224,6 +226,7 @@ impl ChangePlanner<'_> {
             group: self.group,
             target,
             source,
+            returns_to_backup: None,
             ended: None,
             former: Role::Replaced,
             event,

@@ -26,6 +26,7 @@
 
 mod app_paths;
 mod begin;
+mod held_updates;
 mod host_paths;
 mod images;
 mod node_selection;

@@ -17,6 +17,7 @@ use minipod_volume_binding::host_claims::is_host_claim;
 
 use super::{
     begin::{BeginOutcome, Change, ChangePlanner},
+    held_updates::HeldUpdate,
     host_paths,
     node_selection::{ChosenNode, MissingImagePolicy},
     source::{RestoredPaths, Source, revive},
@@ -74,6 +75,12 @@ impl ChangePlanner<'_> {
             self.check_standby_is_older(&saved).await?;
         }
 
+        let replaces_own_data = is_own && self.group.claims.iter().any(|claim| has_data(&claim));
+        if replaces_own_data {
+            HeldUpdate::all(cluster, namespace, &spec.backup)?;
+        }
+        let returns_to_backup = replaces_own_data.then(|| spec.backup.clone());
+
         let paths = self.group.claims.iter().zip(&saved).map(|(claim, copy)| to_restore(claim, copy, is_own));
         let paths = paths.collect::<JobResult<Vec<_>>>()?;
 
@@ -106,7 +113,7 @@ impl ChangePlanner<'_> {
         let paths = self.restored_paths(spec, paths);
         let source = Source::from_backup(cluster, &self.group, &target, destination, namespace, &saved, paths).await?;
         let change = self.change(target, source, event);
-        Ok(BeginOutcome::Change(Box::new(Change { ended, former, slot, missing_images, ..change })))
+        Ok(BeginOutcome::Change(Box::new(Change { ended, former, slot, missing_images, returns_to_backup, ..change })))
     }
 
     pub async fn undo(self, spec: &RestoreSpec) -> JobResult<BeginOutcome> {

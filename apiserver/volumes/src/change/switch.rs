@@ -22,7 +22,7 @@ use minipod_proto::{
 
 use super::{
     begin::Change,
-    check_no_trial,
+    check_no_trial, held_updates,
     images::{ImagePuller, MOVE_TIMEOUT},
     retry_delay,
     source::Source,
@@ -129,6 +129,10 @@ impl Switch<'_> {
 
         let _stopped = together::reach(cluster, self.status, Stage::Stopped).await?;
         pause_at_failpoint("stopped", &subject).await;
+        if let Some(backup) = &self.change.returns_to_backup {
+            Box::pin(held_updates::undo(cluster, &self.status.meta.namespace, backup)).await?;
+        }
+
         let Change { group, target, source, .. } = &mut *self.change;
         let paths = source.complete(cluster, group, target, hold.epoch).await?;
         pause_at_failpoint("sealed", &subject).await;

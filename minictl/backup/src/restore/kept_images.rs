@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minictl_core::console::print_warning;
+use minictl_core::console::{print_note, print_warning};
 use minictl_core::rollouts::view::guarded_rollout;
 use minictl_core::view::text;
 use minipod_api_types::image_pins::{ImagePin, ImagePins, without_digest};
+use minipod_api_types::image_updates::held_after_backup;
 use minipod_api_types::revision_choice::plan_restore;
 use minipod_api_types::revision_record::{RevisionHistory, pins_of};
 use minipod_proto::annotation_record::RecordError;
@@ -51,6 +52,9 @@ impl RestoreRun<'_> {
         let connection = self.connection;
         for ((namespace, backup), restored) in claims_by_backup {
             let mut users = workloads::visible(connection, Kind::Deployment, namespace).await.unwrap_or_default();
+            for held in users.extract_if(.., |user| held_after_backup(user.meta(), backup).is_some()) {
+                print_note!("deployment/{} returns to its earlier version together with the data", held.meta().name);
+            }
             users
                 .retain(|user| templates::pod_of(user).is_some_and(|pod| !claims::of_pod(&pod).is_disjoint(&restored)));
             if users.is_empty() {

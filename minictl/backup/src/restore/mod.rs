@@ -10,7 +10,6 @@
 //! | `sanitize.rs`, `objects.rs`, `plans.rs` | create the other objects |
 //! | `deployments.rs`, `revisions.rs` | choose the revisions of Deployments and of Sidecars |
 //! | `images.rs` | restores the cluster's loaded images |
-//! | `held_updates.rs` | undoes the failed automatic update that the backup preceded |
 //! | `kept_images.rs` | warns about existing Deployments whose images do not match the restored data |
 //! | `test_restore/` | isolates a restore into another namespace from the original |
 //! | `workloads.rs`, `startup.rs` | check that the applications run again |
@@ -19,7 +18,6 @@ mod choice;
 mod claims;
 mod cluster;
 mod deployments;
-mod held_updates;
 mod images;
 mod kept_images;
 mod namespace;

@@ -32,9 +32,6 @@ pub fn backups(fills: &[GroupRestore]) -> impl Iterator<Item = String> {
 impl RestoreRun<'_> {
     /// Starts all restores, and waits for them. Returns whether all have succeeded.
     pub(super) async fn fill(&self, fills: &[GroupRestore], failures: &mut FailureCounter) -> bool {
-        if failures.count(self.undo_held_updates(fills).await).is_none() {
-            return false;
-        }
         self.warn_of_other_images(fills).await;
 
         let mut started = Vec::new();
