@@ -87,6 +87,12 @@ impl Transactor {
         self.api.read(range).await
     }
 
+    /// The size of the state and this member's quota, in bytes. A quota of 0 is no limit.
+    #[must_use]
+    pub fn usage(&self) -> (u64, u64) {
+        self.api.usage()
+    }
+
     /// Watches all keys from revision `from` on.
     ///
     /// # Errors

@@ -554,6 +554,7 @@ async fn start(
     let mut settings = Settings::new(bootstrap.identity);
     settings.election_ticks = config.timing.election_ticks;
     settings.snapshot_entries = config.snapshot_entries;
+    settings.fit_quota(config.etcd_api.quota_bytes);
     #[cfg(feature = "injected-bugs")]
     {
         settings.injected_bug = crate::injected_bugs::bug();
@@ -561,6 +562,7 @@ async fn start(
     settings.wal = wal::Options {
         nonce_seed: random(),
         prepare_ahead: true,
+        recovered_bytes: usize::try_from(settings.keep_bytes).unwrap_or(usize::MAX),
         sync_seconds: Some(Arc::clone(&config.metrics.wal_sync)),
         ..wal::Options::default()
     };

@@ -254,6 +254,10 @@ impl Machine for StateMachine {
         store.set_applied(index);
         let mut body = Vec::new();
         let result = apply(&mut store, command, &mut body).map(|()| Bytes::from(body));
+        // The log is replayed before the watch hub starts, and may hold far more versions than fit into memory.
+        if self.shared.hub.get().is_none() && command.first() == Some(&(CommandKind::Compact as u8)) {
+            store.sweep(usize::MAX);
+        }
         self.shared.update_size(&store);
         CommandOutcome { revision: store.revision(), result }
     }

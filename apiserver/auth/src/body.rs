@@ -29,7 +29,18 @@ pub fn is_grpc(headers: &HeaderMap) -> bool {
 ///
 /// # Errors
 /// When the message is compressed, too large or incomplete, or the request is aborted.
-pub async fn first_message(mut body: Body) -> Result<(Bytes, Body), Status> {
+pub async fn first_message(body: Body) -> Result<(Bytes, Body), Status> {
+    first_message_if(body, |_| Ok(())).await
+}
+
+/// Like [`first_message`]. It first asks `accept` whether to read a message of this length.
+///
+/// # Errors
+/// Those of [`first_message`] and of `accept`.
+pub async fn first_message_if(
+    mut body: Body,
+    mut accept: impl FnMut(usize) -> Result<(), Status>,
+) -> Result<(Bytes, Body), Status> {
     let mut read = BytesMut::new();
     let mut wanted = PREFIX_BYTES;
     while read.len() < wanted {
@@ -51,7 +62,9 @@ pub async fn first_message(mut body: Body) -> Result<(Bytes, Body), Status> {
                 let text = format!("the message has {length} bytes, {REQUEST_LIMIT_BYTES} at the most");
                 return Err(Status::out_of_range(text));
             }
+            accept(length)?;
             wanted = PREFIX_BYTES + length;
+            read.reserve(wanted.saturating_sub(read.len()));
         }
     }
 

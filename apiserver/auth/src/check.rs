@@ -18,6 +18,7 @@ use crate::{
     constrained::{Action, Constraint, candidate_identities},
     permissions::{AccessRequirement, Permission, is_long_running, of_call, requirement_of},
     recheck::{Recheck, RecheckInputs},
+    shares::{SharedRequest, Shares},
 };
 
 /// The checks of one request, and their results. The audit log reads the results even if the request is rejected.
@@ -40,11 +41,18 @@ pub(super) struct AuthCheck {
     pub call: Option<ResourceRequest>,
     /// What must remain valid during a long-running call.
     pub recheck_inputs: RecheckInputs,
+    /// Set for a gRPC call that counts against its user's share.
+    pub shared: Option<SharedRequest>,
 }
 
 impl AuthCheck {
     /// Checks a request. Returns its caller, if the caller may make it.
-    pub async fn check(&mut self, access: &AccessControl, head: &Parts, body: &mut Body) -> Result<Caller, Status> {
+    pub async fn check(
+        &mut self,
+        (access, shares): (&AccessControl, &Shares),
+        head: &Parts,
+        body: &mut Body,
+    ) -> Result<Caller, Status> {
         let peer = head.extensions.get::<Peer>();
         let peer = peer.ok_or_else(|| Status::unauthenticated("the connection has no credentials"))?;
         let needed = requirement_of(head.uri.path());
@@ -63,6 +71,13 @@ impl AuthCheck {
             _ => self.find_user(access, &peer.credentials, head, body).await?,
         };
         let caller = Caller { user };
+        if is_grpc(&head.headers)
+            && let Some((shared, message)) = shares.begin_grpc(&caller.user, head, body).await?
+        {
+            self.shared = Some(shared);
+            self.message = message;
+        }
+
         let denied = |what: &str| Err(Status::permission_denied(format!("user {:?} cannot {what}", caller.user.name)));
 
         match needed {
@@ -223,7 +238,9 @@ impl AuthCheck {
         body: &mut Body,
         read: fn(&[u8]) -> Result<T, prost::DecodeError>,
     ) -> Result<T, Status> {
-        (self.message, *body) = first_message(std::mem::take(body)).await?;
+        if self.shared.is_none() {
+            (self.message, *body) = first_message(std::mem::take(body)).await?;
+        }
         read(&self.message).map_err(|error| Status::invalid_argument(format!("the message cannot be decoded: {error}")))
     }
 }

@@ -11,6 +11,7 @@
 //! | `authorize`, `roles`, `constrained` | RBAC, node authorization, constrained impersonation |
 //! | `join_tokens`, `node_certificates` | the credentials of machines |
 //! | `plaintext_listener` | who may use the port without TLS |
+//! | [`shares`] | each user's share of the server's memory and threads |
 //! | `recheck` | terminates a long-running call whose caller has lost access |
 //! | `reviews`, `node_endpoints` | access checks on behalf of other services and of nodes |
 //! | `public_endpoints` | version, health and token keys |
@@ -39,6 +40,7 @@ mod recheck;
 mod request_metrics;
 pub mod reviews;
 pub mod roles;
+pub mod shares;
 pub mod tokens;
 
 use std::{fmt::Display, sync::Arc};

@@ -22,8 +22,15 @@ use tonic::{
 use tower::Layer;
 
 use crate::{
-    AccessControl, Caller, audit::AuditLog, body::is_grpc, check::AuthCheck, permissions::requirement_of,
-    public_endpoints, request_metrics::RequestMetrics, reviews::Review,
+    AccessControl, Caller,
+    audit::AuditLog,
+    body::is_grpc,
+    check::AuthCheck,
+    permissions::requirement_of,
+    public_endpoints,
+    request_metrics::RequestMetrics,
+    reviews::Review,
+    shares::{RequestLimits, Shares},
 };
 
 /// Maximum number of warnings in one response. They are sent as headers, and some clients accept only 8 KiB of headers.
@@ -39,13 +46,20 @@ struct Shared {
     access: Arc<AccessControl>,
     audit: Option<Arc<AuditLog>>,
     metrics: RequestMetrics,
+    shares: Shares,
 }
 
 impl AuthLayer {
     /// Creates the layer.
     #[must_use]
-    pub fn new(access: Arc<AccessControl>, audit: Option<AuditLog>, metrics: Arc<Registry>) -> AuthLayer {
-        AuthLayer(Arc::new(Shared { access, audit: audit.map(Arc::new), metrics: RequestMetrics::new(metrics) }))
+    pub fn new(
+        access: Arc<AccessControl>,
+        audit: Option<AuditLog>,
+        metrics: Arc<Registry>,
+        limits: RequestLimits,
+    ) -> AuthLayer {
+        let metrics = RequestMetrics::new(metrics);
+        AuthLayer(Arc::new(Shared { access, audit: audit.map(Arc::new), metrics, shares: Shares::new(limits) }))
     }
 }
 
@@ -88,7 +102,11 @@ where
     }
 }
 
-impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> AuthMiddleware<S> {
+impl<S> AuthMiddleware<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Send + 'static,
+    S::Future: Send,
+{
     async fn handle(self, request: Request<Body>) -> Result<Response<Body>, Infallible> {
         let AuthMiddleware { shared, mut inner } = self;
         let begun = Instant::now();
@@ -104,7 +122,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> A
         }
 
         let mut admission = AuthCheck { is_audited: shared.audit.is_some(), ..AuthCheck::default() };
-        let admitted = admission.check(&shared.access, &head, &mut body).await;
+        let admitted = admission.check((&shared.access, &shared.shares), &head, &mut body).await;
         if let Err(refusal) = &admitted
             && head.uri.path() == "/minipod.v1.Nodes/Register"
         {
@@ -113,6 +131,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> A
 
         let recheck = admitted.as_ref().ok().and_then(|caller| admission.recheck(&shared.access, &head, caller));
         let call = admission.call.take();
+        let mut share = Ok(admission.shared.take());
 
         // The checks do not parse the URL of a review, such as a TokenReview.
         let parsed = (call.is_none() && !is_grpc && admitted.is_ok())
@@ -120,12 +139,18 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> A
             .flatten();
         let mut observation = shared.metrics.observe(&head, call.as_ref().or(parsed.as_deref()), begun);
         let record = shared.audit.as_ref().and_then(|log| log.begin(&head, admission, admitted.as_ref().err()));
+        if let (Ok(caller), Some(call)) = (&admitted, &call) {
+            share =
+                shared.shares.begin_http(&caller.user, (call, &shared.access.cache), &head.headers, &mut body).await;
+        }
+
         let response = match admitted {
             Err(status) if is_grpc => status.into_http(),
             Err(status) => match &call {
                 Some(call) => HttpError::from(status).with_object(call.group(), &call.resource, &call.name).respond(),
                 None => HttpError::from(status).respond(),
             },
+            Ok(_) if let Err(refusal) = &share => refuse_share(refusal),
             // Boxed, because this future is large and rarely needed.
             Ok(caller) if !is_grpc && requirement_of(head.uri.path()).is_some() => {
                 Box::pin(serve_auth_endpoint(&shared.access, &caller, Request::from_parts(head, body))).await
@@ -148,8 +173,13 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> A
                 }
 
                 let details = record.as_ref().map(|record| record.details.clone());
-                let (Ok(mut response), notes) =
-                    notes::collect(details, inner.call(Request::from_parts(head, body))).await;
+                let request = Request::from_parts(head, body);
+                let handler = async move { notes::collect(details, inner.call(request)).await };
+                let share = share.ok().flatten();
+                let (Ok(mut response), notes) = shared.shares.run(share.as_ref(), handler).await;
+                if let Some(share) = share {
+                    response = response.map(|body| shared.shares.respond(share, body));
+                }
                 if let Some(recheck) = &recheck {
                     response = response.map(|body| recheck.wrap_grpc_response(body));
                 }
@@ -165,6 +195,15 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> A
             None => response,
         })
     }
+}
+
+/// Kubernetes' clients repeat a request that was refused with `Retry-After`.
+fn refuse_share(refusal: &HttpError) -> Response<Body> {
+    let mut response = refusal.respond();
+    if refusal.code == 429 {
+        response.headers_mut().insert("retry-after", HeaderValue::from_static("1"));
+    }
+    response
 }
 
 /// Handles an authorized HTTP request that the middleware serves itself: a review, or a request for the token issuer's

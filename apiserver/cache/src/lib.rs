@@ -185,18 +185,30 @@ pub struct Limits {
     /// Maximum number of transactions queued for one watcher. A watch that falls further behind is paused or
     /// terminated.
     pub queue: usize,
+    /// A client's watch is also paused when its queued objects have this stored size.
+    pub queue_bytes: usize,
     /// A stalled watch with up to this many unread events is not paused. That would free little, and its client would
     /// have to relist if other objects' changes then filled the history.
     pub unpaused_events: usize,
     /// How many of the most recently written objects stay decoded.
     pub decoded: usize,
+    /// The maximum stored size of those objects. Decoded, they take up to ten times as much.
+    pub decoded_bytes: usize,
 }
 
 impl Default for Limits {
     /// A history of 16 MiB holds 12,000 to 16,000 changes, which covers a few minutes in a busy cluster. The queue lets
     /// a connection stall for a second at 1,000 transactions a second.
     fn default() -> Limits {
-        Limits { history: 16_384, history_bytes: 16 << 20, queue: 1_024, unpaused_events: 16, decoded: 1_024 }
+        Limits {
+            history: 16_384,
+            history_bytes: 16 << 20,
+            queue: 1_024,
+            queue_bytes: 64 << 20,
+            unpaused_events: 16,
+            decoded: 1_024,
+            decoded_bytes: 32 << 20,
+        }
     }
 }
 
@@ -405,18 +417,19 @@ impl Cache {
         state.evicting_nodes.iter().filter_map(|name| state.kind(Kind::Node).get(name).cloned()).collect()
     }
 
-    /// Frees the decoded objects of each kind that has many. They are decoded again on demand.
+    /// Frees the decoded objects of each kind that has many or large ones. They are decoded again on demand.
     pub fn drop_decoded(&self) {
         /// Number of objects handled per lock acquisition.
         const CHUNK_SIZE: usize = 256;
         for kind in [Kind::Custom].into_iter().chain(Kind::ALL) {
             let state = self.read();
             let objects = &state.kind(kind).objects;
-            let limit = state.limits.decoded;
+            let limits = state.limits;
             let decoded: Vec<_> = objects.values().filter(|entry| entry.object.is_decoded()).cloned().collect();
             drop(state);
 
-            if decoded.len() > limit {
+            let bytes: usize = decoded.iter().map(|entry| entry.inner.len()).sum();
+            if decoded.len() > limits.decoded || bytes > limits.decoded_bytes {
                 for chunk in decoded.chunks(CHUNK_SIZE) {
                     let mut state = self.write();
                     chunk.iter().for_each(|entry| state.drop_decoded(kind, entry));

@@ -6,15 +6,16 @@ use minipod_apiserver_storage::RawEvent;
 use tokio::task::JoinHandle;
 
 use crate::{
-    LockedSecrets,
+    Limits, LockedSecrets,
     records::{self, DecodedChange},
 };
 
 /// A list whose pages are being decoded.
 pub(super) struct ListDecoder {
-    /// How many of the first items stay decoded.
-    max_decoded: usize,
+    /// They say how many of the first items stay decoded.
+    limits: Limits,
     items: usize,
+    bytes: usize,
     locked: Vec<String>,
     pages: Vec<JoinHandle<Vec<DecodedChange>>>,
 }
@@ -27,15 +28,16 @@ pub(super) struct DecodedList {
 }
 
 impl ListDecoder {
-    pub fn new(max_decoded: usize) -> ListDecoder {
-        ListDecoder { max_decoded, items: 0, locked: Vec::new(), pages: Vec::new() }
+    pub fn new(limits: Limits) -> ListDecoder {
+        ListDecoder { limits, items: 0, bytes: 0, locked: Vec::new(), pages: Vec::new() }
     }
 
     /// Starts decoding the next page.
     pub fn add(&mut self, mut page: Vec<RawEvent>) {
         self.items += page.len();
         self.locked.extend(LockedSecrets::take_from(&mut page));
-        let keeps_decoded = self.items <= self.max_decoded;
+        self.bytes += page.iter().filter_map(|item| item.value.as_ref()).map(|value| value.len()).sum::<usize>();
+        let keeps_decoded = self.items <= self.limits.decoded && self.bytes <= self.limits.decoded_bytes;
         self.pages.push(tokio::spawn(async move { records::decode_items(page, keeps_decoded) }));
     }
 

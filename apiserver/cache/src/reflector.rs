@@ -167,7 +167,7 @@ async fn list(cache: &Cache, storage: &Storage, prepare: &PrepareStore) -> Resul
 }
 
 async fn list_at(cache: &Cache, storage: &Storage, revision: i64) -> Result<(), StoreError> {
-    let mut listing = ListDecoder::new(cache.read().limits.decoded);
+    let mut listing = ListDecoder::new(cache.read().limits);
     storage.list_for_watch(PREFIX, revision, |page| listing.add(page)).await?;
     let ended = || StoreError::Unavailable { operation: "list", detail: "this server is going down".to_owned() };
     let listed = listing.finish().await.ok_or_else(ended)?;

@@ -68,7 +68,10 @@ pub(super) struct CacheState {
     pub kinds: Vec<KindState>,
     pub history: ChangeHistory,
     /// The most recently written entries, oldest first. They stay decoded, because they are often written again soon.
-    decoded: VecDeque<(Kind, Weak<CachedObject>)>,
+    /// Each has its stored size.
+    decoded: VecDeque<(Kind, Weak<CachedObject>, usize)>,
+    /// The sum of those sizes.
+    decoded_bytes: usize,
     /// Names of the nodes that have a `NoExecute` taint or are marked unreachable.
     pub evicting_nodes: BTreeSet<String>,
     /// When this server last saw each unreachable node recover.
@@ -284,7 +287,7 @@ impl CacheState {
         for state in &mut self.kinds {
             state.recent.tick(revision);
             for watcher in state.watchers.values_mut() {
-                watcher.offer_bookmark(revision, self.limits.queue);
+                watcher.offer_bookmark(revision, self.limits);
             }
         }
     }
@@ -381,12 +384,12 @@ impl CacheState {
             }
         }
 
-        let limit = self.limits.queue;
+        let limits = self.limits;
         let mut termination = 0;
         for ((kind, id), mut deliveries) in pending {
             watcher::set_resume_revisions(&mut deliveries, revision);
             let state = &mut self.kinds[kind as usize];
-            let keep = state.watchers.get_mut(&id).is_none_or(|watcher| watcher.offer(deliveries, revision, limit));
+            let keep = state.watchers.get_mut(&id).is_none_or(|watcher| watcher.offer(deliveries, revision, limits));
             if !keep {
                 state.remove(id);
                 termination += 1;
@@ -457,14 +460,17 @@ impl CacheState {
         self.index(kind, &key, before.as_deref(), Some(&entry));
         self.count(before.as_deref(), Some(&entry));
         if !keeps_bytes {
-            self.decoded.push_back((kind, Arc::downgrade(&entry)));
+            self.decoded.push_back((kind, Arc::downgrade(&entry), entry.inner.len()));
+            self.decoded_bytes += entry.inner.len();
         }
 
-        if self.decoded.len() > self.limits.decoded
-            && let Some((kind, oldest)) = self.decoded.pop_front()
-            && let Some(oldest) = oldest.upgrade()
+        while (self.decoded.len() > self.limits.decoded || self.decoded_bytes > self.limits.decoded_bytes)
+            && let Some((kind, oldest, bytes)) = self.decoded.pop_front()
         {
-            self.drop_decoded(kind, &oldest);
+            self.decoded_bytes -= bytes;
+            if let Some(oldest) = oldest.upgrade() {
+                self.drop_decoded(kind, &oldest);
+            }
         }
 
         // `before` and `after` may be different objects of the same name. Their uids tell them apart.

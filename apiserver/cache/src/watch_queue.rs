@@ -19,6 +19,8 @@ use crate::{
 
 /// An empty queue keeps space for this many transactions.
 const IDLE_CAPACITY: usize = 4;
+/// A stalled watch whose unread objects are larger than this is paused, however few they are.
+const UNPAUSED_BYTES: usize = 256 << 10;
 
 /// The unread events of one watch.
 #[derive(Default)]
@@ -36,6 +38,8 @@ struct Unread {
     live: VecDeque<Transaction>,
     /// The number of events in `live`.
     live_events: usize,
+    /// The stored size of their objects.
+    live_bytes: usize,
     termination: Option<WatchTermination>,
     /// If the watch is paused: the changes after this revision are missing from the queue.
     paused_after: Option<i64>,
@@ -71,14 +75,15 @@ impl WatchQueue {
     }
 
     /// Adds events that follow the changes up to revision `after`. Returns the number of queued events, or `None`
-    /// if the queue already has `limit` transactions.
-    pub fn push(&self, after: i64, deliveries: Vec<Delivery>, limit: usize) -> Option<usize> {
+    /// if the queue already has `limit` transactions or `max_bytes`.
+    pub fn push(&self, after: i64, deliveries: Vec<Delivery>, limit: usize, max_bytes: usize) -> Option<usize> {
         let mut unread = lock(&self.unread);
-        if unread.live.len() >= limit {
+        if unread.live.len() >= limit || unread.live_bytes >= max_bytes {
             return None;
         }
 
         unread.live_events += deliveries.len();
+        unread.live_bytes += stored_bytes(&deliveries);
         unread.live.push_back(Transaction { after, deliveries });
         let count = unread.live_events;
         drop(unread);
@@ -103,7 +108,7 @@ impl WatchQueue {
     /// `unpaused_events` live events may stay unread.
     pub fn check_for_stall(&self, unpaused_events: usize) -> StallCheck {
         let mut unread = lock(&self.unread);
-        if unread.past.is_empty() && unread.live_events <= unpaused_events {
+        if unread.past.is_empty() && unread.live_events <= unpaused_events && unread.live_bytes <= UNPAUSED_BYTES {
             return StallCheck::LittleUnread;
         }
 
@@ -136,6 +141,7 @@ impl WatchQueue {
         }
         if let Some(transaction) = unread.live.pop_front() {
             unread.live_events -= transaction.deliveries.len();
+            unread.live_bytes -= stored_bytes(&transaction.deliveries);
             return Next::Live(transaction.deliveries);
         }
 
@@ -154,6 +160,10 @@ impl WatchQueue {
         let unread = lock(&self.unread);
         unread.past.is_empty() && unread.live.is_empty()
     }
+}
+
+fn stored_bytes(deliveries: &[Delivery]) -> usize {
+    deliveries.iter().filter_map(|delivery| delivery.entry.as_ref()).map(|entry| entry.inner.len()).sum()
 }
 
 /// The result of [`WatchQueue::check_for_stall`].

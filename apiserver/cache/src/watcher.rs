@@ -6,7 +6,7 @@ use std::sync::Arc;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::v1::watch_event::Type;
 
-use crate::{change::CacheChange, entry::CachedObject, filter::Filter, watch_queue::WatchQueue};
+use crate::{Limits, change::CacheChange, entry::CachedObject, filter::Filter, watch_queue::WatchQueue};
 
 /// One event for one watcher.
 #[derive(Debug, Clone)]
@@ -107,10 +107,10 @@ impl WatchSender {
         Some((event, Arc::clone(shown)))
     }
 
-    /// Queues the events of one transaction, unless `limit` transactions are unread. Returns false if the watcher has
-    /// to be removed.
-    pub fn offer(&mut self, deliveries: Vec<Delivery>, revision: i64, limit: usize) -> bool {
-        if let Some(unread_events) = self.queue.push(revision - 1, deliveries, limit) {
+    /// Queues the events of one transaction, unless too much is unread. Returns false if the watcher has to be removed.
+    pub fn offer(&mut self, deliveries: Vec<Delivery>, revision: i64, limits: Limits) -> bool {
+        let max_bytes = if self.is_pausable { limits.queue_bytes } else { usize::MAX };
+        if let Some(unread_events) = self.queue.push(revision - 1, deliveries, limits.queue, max_bytes) {
             self.delivered = revision;
             self.unread_events = unread_events;
         } else if self.is_pausable {
@@ -124,13 +124,13 @@ impl WatchSender {
     }
 
     /// Queues a bookmark. A full queue needs none, because its events have revisions too.
-    pub fn offer_bookmark(&mut self, revision: i64, limit: usize) {
+    pub fn offer_bookmark(&mut self, revision: i64, limits: Limits) {
         if !self.wants_bookmarks || self.is_paused || self.from > revision {
             return;
         }
 
         let bookmark = Delivery { kind: Type::Bookmark, entry: None, revision };
-        if let Some(unread_events) = self.queue.push(revision, vec![bookmark], limit) {
+        if let Some(unread_events) = self.queue.push(revision, vec![bookmark], limits.queue, usize::MAX) {
             self.delivered = revision;
             self.unread_events = unread_events;
         }

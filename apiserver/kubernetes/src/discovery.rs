@@ -1,12 +1,12 @@
-//! Serves the non-resource endpoints of the Kubernetes API, mainly discovery and OpenAPI.
+//! Serves the non-resource endpoints of the Kubernetes API, mainly discovery.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, sync::Arc};
 
 use minipod_apiserver_auth::public_endpoints;
 use minipod_apiserver_http::{HttpError, HttpResponse, response};
 use minipod_apiserver_outbound::aggregated::ResourcesByVersion;
-use minipod_apiserver_write::resource::{ApiResource, CustomVersion};
-use minipod_kube_schema::openapi::{self, KindDescription, prefix, v2};
+use minipod_apiserver_write::resource::CustomVersion;
+use minipod_kube_schema::openapi::prefix;
 use minipod_proto::Kind;
 use serde_json::{Value as Json, json};
 use tonic::codegen::http::{Method, header::ACCEPT};
@@ -14,6 +14,7 @@ use tonic::codegen::http::{Method, header::ACCEPT};
 use crate::{
     KubernetesApi, Request,
     resources::{self, BUILT_IN, Resource},
+    schema_documents::{SchemaDocument, built_in_kinds},
 };
 
 /// The media types of aggregated discovery, each with its version.
@@ -23,7 +24,8 @@ const AGGREGATED: [(&str, &str); 2] = [
 ];
 
 impl KubernetesApi {
-    pub(super) async fn discover(&self, request: Request) -> Result<HttpResponse, HttpError> {
+    pub(super) async fn discover(self: Arc<Self>, request: Request) -> Result<HttpResponse, HttpError> {
+        let request = request.map(drop);
         let path = request.uri().path().trim_end_matches('/');
         let accepted = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let aggregated = AGGREGATED.into_iter().find(|(media_type, _)| accepted.contains(media_type));
@@ -32,6 +34,11 @@ impl KubernetesApi {
 
         // An APIService hides the custom kinds of its group and version.
         served.retain(|one| !offers.contains_key(&one.version().api_version));
+        if let Some(document) = schema_document_at(path, accepted).filter(|_| request.method() == Method::GET) {
+            let found = self.schema_document(document, served, request.headers()).await?;
+            return found.ok_or_else(|| HttpError::path_not_found(path));
+        }
+
         let mut all: Vec<Resource> =
             BUILT_IN.iter().cloned().chain(served.iter().flat_map(resources::custom)).collect();
         for (api_version, offer) in &offers {
@@ -50,15 +57,6 @@ impl KubernetesApi {
             ("/statusz", _) => return self.process.statusz(request.headers()),
             ("/flagz", _) => return self.process.flagz(request.headers()),
             ("/metrics", _) => return Ok(response::text(200, &self.metrics.render())),
-            ("/openapi/v2", _) => {
-                let custom = served.iter().filter_map(|served| self.described(served)).map(v2::simplified);
-                let document =
-                    v2::document(&openapi::document(Kind::ALL.map(KindDescription::from).into_iter().chain(custom)));
-                if accepted.ends_with("protobuf") {
-                    return Ok(response::buffered(200, "application/octet-stream", v2::to_protobuf(&document)));
-                }
-                Some(document)
-            }
             ("/api" | "/apis", Some((media_type, version))) => {
                 return Ok(response::buffered(
                     200,
@@ -75,42 +73,19 @@ impl KubernetesApi {
                 Some(json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups(&all).collect::<Json>()}))
             }
             ("/openapi/v3", _) => Some(schema_index(&served, &offers)),
-            _ => match path.strip_prefix("/openapi/v3") {
-                Some(prefix) => self.schemas(prefix, &served),
-                None => resource_list(&all, path).or_else(|| group(&all, path.strip_prefix("/apis/")?)),
-            },
+            _ => resource_list(&all, path).or_else(|| group(&all, path.strip_prefix("/apis/")?)),
         };
         found.map(|found| response::json(200, &found)).ok_or_else(|| HttpError::path_not_found(path))
     }
-
-    /// The OpenAPI document for the kinds under an API path.
-    fn schemas(&self, path: &str, served: &[CustomVersion]) -> Option<Json> {
-        let custom = served.iter().filter(|served| prefix(&served.version().api_version) == path);
-        let custom = custom.filter_map(|served| self.described(served));
-        let kinds: Vec<KindDescription> =
-            built_in_kinds().filter(|kind| prefix(kind.api_version) == path).chain(custom).collect();
-        (!kinds.is_empty()).then(|| openapi::document(kinds))
-    }
-
-    fn described<'a>(&self, served: &'a CustomVersion) -> Option<KindDescription<'a>> {
-        let definition = &served.definition;
-        let api_version = &served.version().api_version;
-        let schema = Some(self.chain.extensions.stored_schema(served)?);
-        let is_namespaced = definition.is_namespaced;
-        Some(KindDescription {
-            api_version,
-            kind: definition.kind(),
-            plural: definition.plural(),
-            is_namespaced,
-            schema,
-        })
-    }
 }
 
-fn built_in_kinds<'a>() -> impl Iterator<Item = KindDescription<'a>> {
-    let converted =
-        |served: &'static ApiResource| KindDescription { api_version: served.api_version(), ..served.kind().into() };
-    Kind::ALL.into_iter().map(KindDescription::from).chain(ApiResource::CONVERTED.iter().map(converted))
+fn schema_document_at(path: &str, accepted: &str) -> Option<SchemaDocument> {
+    match path {
+        "/openapi/v2" if accepted.ends_with("protobuf") => Some(SchemaDocument::V2Protobuf),
+        "/openapi/v2" => Some(SchemaDocument::V2),
+        "/openapi/v3" => None,
+        _ => Some(SchemaDocument::V3(path.strip_prefix("/openapi/v3")?.to_owned())),
+    }
 }
 
 /// The checks of `/readyz` in Prometheus' format.

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `resources.rs` | the served resources and their verbs |
 //! | `scope.rs` | resolves a request's resource, and checks the body against the URL |
-//! | `discovery.rs` | discovery and OpenAPI |
+//! | `discovery.rs`, `schema_documents.rs` | discovery, and OpenAPI |
 //! | `process_pages.rs` | `/statusz` and `/flagz` |
 //! | `read.rs`, `watch.rs` | get, list and watch |
 //! | `converted_selector.rs` | field selectors for custom resources with a conversion webhook |
@@ -39,6 +39,7 @@ mod proxy;
 mod read;
 mod resources;
 mod scale;
+mod schema_documents;
 mod scope;
 pub mod spdy;
 mod streams;
@@ -65,6 +66,7 @@ use tower::{Layer, Service};
 
 pub use node_leases::NodeLeases;
 pub use process_pages::ProcessPages;
+pub use schema_documents::SchemaDocuments;
 pub use streams::MayUpgrade;
 
 use self::{scope::RequestScope, streams::Content};
@@ -82,6 +84,7 @@ pub struct KubernetesApi {
     pub tunnels: Arc<Tunnels>,
     pub node_leases: NodeLeases,
     pub process: ProcessPages,
+    pub schemas: SchemaDocuments,
 }
 
 impl KubernetesApi {

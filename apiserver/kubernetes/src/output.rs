@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, LengthLimitError, Limited};
 use minipod_apiserver_http::{
     HttpError, HttpResponse, Query,
     accept::{self, YAML},
@@ -222,9 +222,14 @@ pub async fn as_yaml(response: HttpResponse) -> HttpResponse {
     }
 
     let code = response.status().as_u16();
-    let bytes = match response.into_body().collect().await {
+    let bytes = match Limited::new(response.into_body(), manifest::MAX_BYTES).collect().await {
         Ok(body) => body.to_bytes(),
-        Err(status) => return HttpError::from(status).respond(),
+        Err(error) if error.is::<LengthLimitError>() => {
+            let max_mib = manifest::MAX_BYTES >> 20;
+            let message = format!("Accept: YAML is for responses up to {max_mib} MiB: want JSON, or a lower limit");
+            return HttpError::new(406, "NotAcceptable", message).respond();
+        }
+        Err(error) => return HttpError::from(tonic::Status::from_error(error)).respond(),
     };
     match serde_json::from_slice::<Json>(&bytes) {
         Ok(json) => response::buffered(code, YAML, manifest::value_to_yaml(json)),

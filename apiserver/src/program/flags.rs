@@ -9,7 +9,6 @@ use std::{
 
 use clap::Parser;
 use minipod_apiserver_auth::{audit::AuditArgs, oidc::OidcArgs};
-use minipod_apiserver_cache::Limits;
 use minipod_apiserver_pki as pki;
 use minipod_apiserver_problem_rules::TimeScale;
 use minipod_apiserver_storage::{DEFAULT_MAX_OPS, EMBEDDED_MAX_OPS};
@@ -22,7 +21,10 @@ use minipod_store::{
 
 use super::cluster_flags::ClusterFlags;
 use crate::{
-    serve::{Config, EtcdFlags, JoinFlags, MemberSettings, Replica, SecureListen, StoreBackend, StoreListen},
+    serve::{
+        Config, EtcdFlags, JoinFlags, MIN_STORE_QUOTA_BYTES, MemberSettings, MemoryBudget, Replica, SecureListen,
+        StoreBackend, StoreListen,
+    },
     tasks::snapshots::{Schedule, Timing},
 };
 
@@ -82,9 +84,9 @@ pub struct Args {
     #[arg(long, env = "MINIPOD_STORE_TRUSTED_CA_FILE", requires = "store_listen")]
     store_trusted_ca_file: Option<PathBuf>,
     /// Size limit of the embedded datastore, for example 4Gi, or 0 for none. Keys and their history are held in memory.
-    /// At 95 % of the quota the API server rejects new objects, and at 100 % all writes.
-    #[arg(long, env = "MINIPOD_STORE_QUOTA", default_value = "2Gi", value_parser = quota)]
-    store_quota: u64,
+    /// At 95 % of the quota the API server refuses growth [default: a sixth of its memory budget, at most 2Gi].
+    #[arg(long, env = "MINIPOD_STORE_QUOTA", value_parser = quota)]
+    store_quota: Option<u64>,
     /// Maximum number of operations in a datastore transaction (etcd's --max-txn-ops), at least 32. Default: 128 for
     /// etcd, 1024 for the embedded datastore.
     #[arg(long, env = "MINIPOD_STORE_MAX_TXN_OPS", value_parser = txn_ops)]
@@ -178,11 +180,12 @@ impl Args {
 
         let store = self.store_backend()?;
         let settings = self.cluster.chosen().map_err(FlagsError::Other)?;
+        let memory = MemoryBudget::of_this_process();
         Ok(Config {
             etcd: self.etcd.load(&store).map_err(FlagsError::Other)?,
             store,
             store_listen: self.store_listen()?,
-            store_quota_bytes: self.store_quota,
+            store_quota_bytes: self.store_quota.unwrap_or(memory.store_quota_bytes()),
             max_txn_ops: self.store_max_txn_ops.unwrap_or(match self.store {
                 StoreArg::Etcd(_) => DEFAULT_MAX_OPS,
                 StoreArg::Embedded => EMBEDDED_MAX_OPS,
@@ -202,7 +205,8 @@ impl Args {
             oidc: self.oidc.clone(),
             member: MemberSettings { name: self.name.clone(), listen: self.peer_listen },
             snapshots: self.snapshots(),
-            limits: Limits::default(),
+            memory,
+            limits: memory.cache_limits(),
             shown_flags: self.shown.clone(),
             levels: minipod_apiserver_storage::level::Levels::OF_THIS_RELEASE,
             gated_features: minipod_apiserver_write::levels::GATED_FEATURES,
@@ -370,7 +374,11 @@ fn quota(text: &str) -> Result<u64, String> {
     let quantity: Quantity = text.parse().map_err(|_| wrong())?;
     let bytes = u64::try_from(quantity.value_ceil()).map_err(|_| wrong())?;
     // A smaller quota is too small for a cluster's own objects. It is probably a mistake, such as 2 for 2Gi.
-    if bytes != 0 && bytes < 16 << 20 { Err(format!("{text:?}: at least 16Mi is needed")) } else { Ok(bytes) }
+    if bytes != 0 && bytes < MIN_STORE_QUOTA_BYTES {
+        Err(format!("{text:?}: at least 16Mi is needed"))
+    } else {
+        Ok(bytes)
+    }
 }
 
 fn txn_ops(text: &str) -> Result<usize, String> {

@@ -145,6 +145,8 @@ pub struct Config {
     pub audit: AuditArgs,
     /// The OpenID Connect provider whose tokens the server accepts for authentication.
     pub oidc: OidcArgs,
+    /// The memory that the server may use.
+    pub memory: super::MemoryBudget,
     /// Limits on the memory of the cache.
     pub limits: Limits,
     /// The flags that `/flagz` shows, without secrets.
@@ -161,7 +163,8 @@ impl Config {
         let ConfiguredSettings { values, named } = &self.settings;
         let mut flags: Vec<String> = named.iter().map(|setting| values.flag(*setting)).collect();
         flags.push(format!("--node-grace={:?}", self.node_grace));
-        if self.store.dir().is_some() {
+        // The default differs between machines, and the smallest quota holds for all.
+        if self.store.dir().is_some() && self.store_quota_bytes != self.memory.store_quota_bytes() {
             flags.push(format!("--store-quota={}", self.store_quota_bytes));
         }
         if self.audit.audit_log_path.is_some() {

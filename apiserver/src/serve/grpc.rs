@@ -125,6 +125,7 @@ pub(super) fn services(
     }
 
     let kubernetes = KubernetesApi {
+        schemas: Default::default(),
         outbound: Arc::clone(&components.outbound),
         pods: PodStreams::new(Arc::clone(&runtime.chain), Arc::clone(&runtime.tunnels)),
         tunnels: Arc::clone(&runtime.tunnels),

@@ -3,6 +3,7 @@
 //! | file | purpose |
 //! |---|---|
 //! | `config.rs` | the configuration |
+//! | `memory_budget.rs` | divides the server's memory |
 //! | `check.rs` | validates the configuration without starting |
 //! | `advertise.rs` | the addresses advertised to clients and other API servers |
 //! | `etcd_flags.rs` | TLS and credentials for an external etcd |
@@ -31,6 +32,7 @@ mod etcd_flags;
 mod features;
 mod grpc;
 mod join;
+mod memory_budget;
 mod migration;
 mod own_tasks;
 mod peer_list;
@@ -81,6 +83,7 @@ pub use config::{Config, MemberSettings, Replica, SecureListen, StoreBackend, St
 pub use error::{ServeError, StartError};
 pub use etcd_flags::EtcdFlags;
 pub use join::JoinFlags;
+pub use memory_budget::{MIN_STORE_QUOTA_BYTES, MemoryBudget};
 
 use crate::{controller_manager, tasks::snapshots::Snapshotter};
 
@@ -167,7 +170,12 @@ async fn start_server(config: Config, shutdown: Shutdown) -> Result<RunningServe
     components.start_scrubber(&config, embedded_store.as_ref());
 
     let connections = ports.open(runtime.pki.clone(), &shutdown);
-    let auth = AuthLayer::new(Arc::clone(&runtime.chain.access), audit, Arc::clone(&runtime.metrics));
+    let auth = AuthLayer::new(
+        Arc::clone(&runtime.chain.access),
+        audit,
+        Arc::clone(&runtime.metrics),
+        config.memory.request_limits(),
+    );
     let cache = Arc::clone(&runtime.registry.cache);
     let ended = tokio::spawn(serve(connections, services, auth, embedded_store, cache, shutdown));
 
@@ -194,7 +202,7 @@ async fn assemble(config: &Config, ports: &Ports, shutdown: &Shutdown) -> Result
 
     let store = ports.prepare_during(store::open(config, dialer.clone(), &tunnels, &metrics, &scrubber)).await?;
     let Identity { id, address: advertised, relay, .. } = sessions.identity();
-    tracing::info!(store = %config.store, id, address = advertised, relay, "starting");
+    tracing::info!(store = %config.store, id, address = advertised, relay, memory_budget_mib = config.memory.bytes >> 20, "starting");
     spawn(address_change::watch(config, sessions.identity()), shutdown);
 
     let access = AccessControl::new(Arc::clone(&cache), slot.clone(), provider);

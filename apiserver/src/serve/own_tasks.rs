@@ -45,14 +45,14 @@ impl Components {
         };
         tokio::spawn(node_monitor.run(runtime.shutdown.clone()));
 
-        runtime.spawn(tasks::space::run(Arc::clone(&runtime.registry.space), self.members.clone()));
+        runtime.spawn(tasks::space::run(runtime.registry.storage.clone(), self.members.clone()));
         runtime.spawn(tasks::refused_nodes::run(registry(), Arc::clone(&runtime.chain.access)));
         runtime.spawn(Arc::clone(&self.copies).run(registry()));
         runtime.spawn(tasks::own_name::run(ApiEndpointController { chain: chain(), sessions: sessions() }));
         runtime.spawn(registry().keep_storage_index());
         runtime.spawn(tasks::events::run(chain(), events));
         runtime.spawn(tasks::health::run(health, cache()));
-        runtime.spawn(tasks::memory::run(cache()));
+        runtime.spawn(tasks::memory::run(cache(), Arc::clone(&runtime.registry.space), config.memory));
         if let Some(keep) = config.keep_history {
             runtime.spawn(tasks::compaction::run(runtime.registry.storage.clone(), cache(), keep));
         }

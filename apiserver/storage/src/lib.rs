@@ -26,6 +26,7 @@ mod encryption;
 mod endpoints;
 pub mod error;
 mod etcd_access;
+pub mod growth;
 pub mod injected_bugs;
 pub mod keys;
 pub mod ledger;
@@ -113,6 +114,9 @@ pub struct Storage {
     keys: SharedKeyring,
     /// See [`Storage::with_levels`].
     level_gate: Option<Arc<level::LevelGate>>,
+    /// What the last poll of the members has found.
+    pub space: Arc<space::SpaceMonitor>,
+    early_compaction: Arc<growth::EarlyCompaction>,
 }
 
 impl Storage {
@@ -135,6 +139,8 @@ impl Storage {
         Storage {
             endpoints,
             embedded: None,
+            space: Arc::default(),
+            early_compaction: Arc::default(),
             max_ops: max_ops.max(2),
             cluster: Arc::default(),
             ending_timeline: Arc::default(),

@@ -5,12 +5,18 @@
 //! `deletionTimestamp`, the status, and the node's resource usage record). So the last 5% of the quota is reserved for
 //! updates and deletions.
 
-use std::sync::{PoisonError, RwLock};
+use std::{
+    mem::discriminant,
+    sync::{
+        PoisonError, RwLock,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 
 use minipod_proto::quantity::Quantity;
 use minipod_store::remote::MemberStatus;
 
-use crate::{ADVICE, ETCD_ADVICE, error::ApiError};
+use crate::{ADVICE, ETCD_ADVICE};
 
 /// The reserve for changes and deletions: the quota divided by this number.
 const RESERVE_DIVISOR: u64 = 20;
@@ -65,26 +71,10 @@ pub fn evaluate<'a>(statuses: impl IntoIterator<Item = &'a MemberStatus>) -> Sto
     space
 }
 
-/// The last known free space of the datastore, shared by everything that creates objects.
-#[derive(Debug, Default)]
-pub struct SpaceMonitor(RwLock<StoreSpace>);
-
-impl SpaceMonitor {
-    /// Records the current space, and logs it if it has changed.
-    pub fn set(&self, space: StoreSpace) {
-        let mut seen = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        if std::mem::replace(&mut *seen, space) != space {
-            drop(seen);
-            match self.unhealthy_reason() {
-                Some(reason) => tracing::warn!("{reason}"),
-                None => tracing::info!("the datastore has room"),
-            }
-        }
-    }
-
-    /// A description with advice, if the datastore is full or nearly full.
-    pub fn unhealthy_reason(&self) -> Option<String> {
-        match *self.0.read().unwrap_or_else(PoisonError::into_inner) {
+impl StoreSpace {
+    /// Why growth is refused, with advice.
+    pub(crate) fn refusal(self) -> Option<String> {
+        match self {
             StoreSpace::Enough => None,
             StoreSpace::Scarce { advice, used_bytes, quota_bytes } => Some(format!(
                 "the datastore is nearly full ({} of {}), and what is left is kept for changes and deletions: {advice}",
@@ -94,13 +84,66 @@ impl SpaceMonitor {
             StoreSpace::None { advice } => Some(format!("the datastore is full, nothing can be written: {advice}")),
         }
     }
+}
 
-    /// Checks whether new objects may be created.
-    ///
-    /// # Errors
-    /// [`ApiError::StoreFull`] if they may not, with advice.
-    pub fn admit(&self) -> Result<(), ApiError> {
-        self.unhealthy_reason().map_or(Ok(()), |reason| Err(ApiError::StoreFull(reason)))
+/// The last known free space of the datastore and of this server's memory, shared by everything that creates objects.
+#[derive(Debug, Default)]
+pub struct SpaceMonitor {
+    space: RwLock<StoreSpace>,
+    /// The smallest quota of the members; 0 if none is known.
+    smallest_quota: AtomicU64,
+    /// This server's memory budget while it is nearly used up, and otherwise 0.
+    exhausted_budget: AtomicU64,
+}
+
+impl SpaceMonitor {
+    /// Records the status of the datastore's members.
+    pub fn record(&self, statuses: &[MemberStatus]) {
+        let quotas = statuses.iter().map(|member| member.quota_bytes).filter(|quota| *quota > 0);
+        self.smallest_quota.store(quotas.min().unwrap_or(0), Ordering::Relaxed);
+        self.set(evaluate(statuses));
+    }
+
+    /// Records the current space, and logs it if it has changed.
+    pub fn set(&self, space: StoreSpace) {
+        let before = std::mem::replace(&mut *self.space.write().unwrap_or_else(PoisonError::into_inner), space);
+        if discriminant(&before) != discriminant(&space) {
+            match space.refusal() {
+                Some(reason) => tracing::warn!("{reason}"),
+                None => tracing::info!("the datastore has room"),
+            }
+        }
+    }
+
+    /// Records whether this server has nearly used up its memory budget, and logs a change.
+    pub fn set_memory(&self, budget_bytes: u64, is_exhausted: bool) {
+        let now = if is_exhausted { budget_bytes } else { 0 };
+        if self.exhausted_budget.swap(now, Ordering::Relaxed) != now {
+            match self.memory_refusal() {
+                Some(reason) => tracing::warn!("{reason}"),
+                None => tracing::info!("the API server has enough memory again"),
+            }
+        }
+    }
+
+    pub(crate) fn smallest_quota(&self) -> u64 {
+        self.smallest_quota.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn memory_refusal(&self) -> Option<String> {
+        let budget_bytes = self.exhausted_budget.load(Ordering::Relaxed);
+        (budget_bytes > 0).then(|| {
+            format!(
+                "the API server's memory budget of {} is nearly full, and what is left is kept for changes and \
+                 deletions: delete what is not needed, or restart the API server with more memory",
+                amount(budget_bytes)
+            )
+        })
+    }
+
+    /// A description with advice, if the datastore or this server's memory is full or nearly full.
+    pub fn unhealthy_reason(&self) -> Option<String> {
+        self.space.read().unwrap_or_else(PoisonError::into_inner).refusal().or_else(|| self.memory_refusal())
     }
 }
 
@@ -159,13 +202,15 @@ mod tests {
     #[test]
     fn the_unhealthy_reason_includes_usage_and_advice() {
         let space = SpaceMonitor::default();
-        assert!(space.admit().is_ok());
+        assert_eq!(space.unhealthy_reason(), None);
         space.set(StoreSpace::Scarce { advice: ADVICE, used_bytes: 1_992_294_400, quota_bytes: 2 << 30 });
-        let message = space.admit().expect_err("refused").to_string();
+        let message = space.unhealthy_reason().expect("a reason");
         assert!(message.contains("(1900Mi of 2Gi)") && message.contains("--store-quota"), "{message}");
         space.set(StoreSpace::None { advice: ETCD_ADVICE });
-        assert!(space.admit().expect_err("refused").to_string().contains("nothing can be written"));
+        assert!(space.unhealthy_reason().expect("a reason").contains("nothing can be written"));
         space.set(StoreSpace::Enough);
-        assert!(space.admit().is_ok());
+        assert_eq!(space.unhealthy_reason(), None);
+        space.set_memory(256 << 20, true);
+        assert!(space.unhealthy_reason().expect("a reason").contains("memory budget of 256Mi"));
     }
 }

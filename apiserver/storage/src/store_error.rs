@@ -6,8 +6,8 @@ use minipod_store::etcd_error::is_disk_failure;
 use tonic::{Code, ConnectError};
 
 /// Advice for when the embedded datastore (minipod's etcd replacement) is full.
-pub const ADVICE: &str = "delete what is not needed and wait for the history to be compacted (--keep-history), or give \
-    the datastore more room (--store-quota of the API server); `minictl store status` shows sizes and alarms";
+pub const ADVICE: &str = "delete what is not needed, or restart the API servers with more memory or a larger \
+    --store-quota; `minictl store status` shows sizes and alarms";
 
 /// Advice for when etcd is full. Its quota applies to the whole database file, which only defragmentation shrinks.
 /// While its NOSPACE alarm is raised, not even a pod can be deleted.

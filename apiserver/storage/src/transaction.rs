@@ -72,6 +72,7 @@ impl Storage {
     /// [`StoreError::Uncertain`] if the writes may have happened. After any other error they have not.
     pub async fn txn(&self, guards: Vec<Guard>, writes: Vec<KeyWrite>) -> Result<CommitOutcome, StoreError> {
         self.require_supported_level().await?;
+        self.make_room().await;
         self.txn_at_any_level(StoreTransaction { guards, writes }).await
     }
 
@@ -108,6 +109,7 @@ impl Storage {
     /// As [`Storage::txn`], for all parts together.
     pub async fn txn_each(&self, parts: &[StoreTransaction]) -> Result<Vec<CommitOutcome>, StoreError> {
         self.require_supported_level().await?;
+        self.make_room().await;
 
         let outcomes: Vec<CommitOutcome> = if let Some(embedded) = &self.embedded {
             let (revision, txn_response) = transact_embedded(embedded, &embedded::each(parts)).await?;

@@ -240,7 +240,13 @@ async fn constrained_impersonation_needs_permissions_for_the_identity_and_the_re
 async fn a_server_that_has_not_read_its_store_decides_nothing() {
     let access = AccessControl::new(Cache::new(Limits::default(), &Default::default()), SharedPki::default(), None);
     let service = tower::service_fn(|_| async { Ok::<_, Infallible>(Status::ok("").into_http::<Body>()) });
-    let guard = AuthLayer::new(access, None, Default::default()).layer(service);
+    let guard = AuthLayer::new(
+        access,
+        None,
+        Default::default(),
+        minipod_apiserver::serve::MemoryBudget::AMPLE.request_limits(),
+    )
+    .layer(service);
     let code = async |user, call: &str| {
         let now = SystemTime::now();
         let login = PeerCredentials::Certificate(Arc::new(Certificate {

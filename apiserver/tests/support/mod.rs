@@ -170,6 +170,7 @@ pub fn config(etcd: &Etcd) -> Config {
         keep_history: None,
         audit: Default::default(),
         oidc: Default::default(),
+        memory: serve::MemoryBudget::AMPLE,
         limits: Limits::default(),
         shown_flags: Default::default(),
         levels: minipod_apiserver_storage::level::Levels::OF_THIS_RELEASE,

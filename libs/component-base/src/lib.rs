@@ -8,7 +8,8 @@
 //! | `backoff`, `report` | retry delays and error formatting |
 //! | `grpc`, `coalesce`, `window` | gRPC service traits and HTTP/2 tuning |
 //! | `ip`, `unverified_tls` | host addresses, dual-stack listeners, and TLS to pods without verification |
-//! | `memory`, `open_file_limit`, `clock`, `version` | allocator (Linux only), file descriptor limit, clocks and build version |
+//! | `memory`, `memory_limit`, `open_file_limit` | the allocator (Linux only), and the limits on memory and file descriptors |
+//! | `clock`, `version` | clocks and the build version |
 //! | `blocking_pipe` | async byte streams for blocking code |
 //! | `process_activity` | telling a hung process from a busy one |
 //! | `data_marker` | waiting for a data disk that is not mounted |
@@ -30,6 +31,7 @@ pub mod log_line;
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code, reason = "an allocator is unsafe code")]
 pub mod memory;
+pub mod memory_limit;
 pub mod metrics;
 mod mutex;
 pub mod open_file_limit;

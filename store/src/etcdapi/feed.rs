@@ -12,6 +12,8 @@ use tokio::time::{Instant, sleep_until};
 
 /// A batch ends with the revision in which it reaches this many versions, so that the next write need not wait long.
 const BATCH_VERSIONS: usize = 512;
+/// Or this many bytes, because the reader decodes a whole batch at once.
+const BATCH_BYTES: usize = 1 << 20;
 
 /// All changes of the datastore, in order and without gaps.
 ///
@@ -103,13 +105,15 @@ impl<R: Replicator> Feed<R> {
         }
 
         let mut batch = FeedBatch { versions: Vec::new(), revision: store.revision() };
+        let mut bytes = 0;
         for version in store.history(next) {
             let revision = version.at.main;
-            let is_full = batch.versions.len() >= BATCH_VERSIONS;
+            let is_full = batch.versions.len() >= BATCH_VERSIONS || bytes >= BATCH_BYTES;
             if is_full && batch.versions.last().is_some_and(|last| last.at.main < revision) {
                 batch.revision = revision - 1;
                 break;
             }
+            bytes += version.encoded().len();
             batch.versions.push(version);
         }
 

@@ -181,7 +181,7 @@ impl<R: Replicator> EtcdApi<R> {
     async fn put(&self, metadata: &MetadataMap, body: &Bytes) -> Result<EncodedResponse, Status> {
         self.admit(metadata)?;
         check::put(&Put::decode(body).map_err(malformed)?)?;
-        self.check_quota(body.len()).await?;
+        self.check_quota(body.len(), 0).await?;
         self.change(CommandKind::Put, body).await
     }
 
@@ -193,18 +193,20 @@ impl<R: Replicator> EtcdApi<R> {
 
     async fn txn(&self, metadata: &MetadataMap, body: &Bytes) -> Result<EncodedResponse, Status> {
         self.admit(metadata)?;
-        let (revision, response) = self.transaction(body).await?;
+        let (revision, response) = self.transaction(body, 0).await?;
         Ok(self.reply(revision, response))
     }
 
     /// Executes a `TxnRequest` for a caller in the same process, without gRPC. Returns the revision for the response's
     /// header, and the response without the header.
+    ///
+    /// That caller stops growing by itself. It may exceed the quota by a quarter, because its deletions take writes.
     pub(crate) async fn transact(&self, body: &Bytes) -> Result<(i64, Bytes), Status> {
         self.admit(&MetadataMap::new())?;
-        self.transaction(body).await
+        self.transaction(body, self.config.quota_bytes / 4).await
     }
 
-    async fn transaction(&self, body: &Bytes) -> Result<(i64, Bytes), Status> {
+    async fn transaction(&self, body: &Bytes, overdraft_bytes: u64) -> Result<(i64, Bytes), Status> {
         let (is_read_only, serializable, puts) = {
             let txn = Txn::decode(body).map_err(malformed)?;
             check::txn(&txn, self.config.max_txn_ops)?;
@@ -213,7 +215,7 @@ impl<R: Replicator> EtcdApi<R> {
 
         if !is_read_only {
             if puts {
-                self.check_quota(body.len()).await?;
+                self.check_quota(body.len(), overdraft_bytes).await?;
             }
             return self.changed(CommandKind::Txn, body).await;
         }

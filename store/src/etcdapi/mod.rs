@@ -262,15 +262,20 @@ impl<R: Replicator> EtcdApi<R> {
         read.map_err(|error| self.replicator.disk_failure().map_or(EtcdError::from(error).into(), disk_failure_status))
     }
 
+    /// The size of the state, and the quota.
+    pub(crate) fn usage(&self) -> (u64, u64) {
+        (self.shared.bytes(), self.config.quota_bytes)
+    }
+
     /// Rejects a request that is too large for the log.
     fn check_size(&self, bytes: usize) -> Result<(), Status> {
         if bytes > self.config.max_request_bytes { Err(EtcdError::RequestTooLarge.into()) } else { Ok(()) }
     }
 
     /// Rejects a request that would exceed the quota by adding `more_bytes`, and then raises the NOSPACE alarm.
-    async fn check_quota(&self, more_bytes: usize) -> Result<(), Status> {
+    async fn check_quota(&self, more_bytes: usize, overdraft_bytes: u64) -> Result<(), Status> {
         let quota = self.config.quota_bytes;
-        if quota == 0 || self.shared.bytes() + more_bytes as u64 <= quota {
+        if quota == 0 || self.shared.bytes() + more_bytes as u64 <= quota + overdraft_bytes {
             return Ok(());
         }
 

@@ -75,6 +75,8 @@ pub struct Core<M, W> {
     pub(super) wants_checkpoint: bool,
     /// The damage in the log that the start has skipped without a loss.
     pub(super) skipped_damage: Vec<WalError>,
+    /// The entries that the start has left on the disk. Empty once the replica is open.
+    pub(super) unloaded: crate::wal::UnloadedEntries,
     /// While the oldest snapshot on disk has a lower index than this, the replica writes new snapshots to replace it.
     /// [`Self::rewrite_files`] sets this to remove deleted data from the disk.
     pub(super) rewrite_until_index: u64,

@@ -4,6 +4,7 @@
 //! Besides the state machine (`machine`), a snapshot restores the membership and the `sessions`, which deduplicate
 //! retried proposals. A *marker* is the write-ahead log's record of a snapshot.
 
+use super::NullSink;
 use super::core::Core;
 use super::error::ReplicaError;
 use super::log::Log;
@@ -14,7 +15,7 @@ use crate::disk::{Disk, DiskError, RealDisk};
 use crate::machine::{Machine, Member};
 use crate::records::{MemberRecord, Sessions, SnapshotMeta};
 use crate::snapshot::{SnapshotError, Snapshots};
-use crate::wal::{self, RecoveredLog, SnapshotMarker, State, Wal};
+use crate::wal::{self, RecoveredLog, SnapshotMarker, State, UnloadedEntries, Wal};
 use raft::RawNode;
 use raft::eraftpb::{ConfState, Entry};
 use std::collections::{BTreeMap, VecDeque};
@@ -87,7 +88,7 @@ impl<M: Machine, W> Core<M, W> {
 
         let mut state = found.state.clone();
         state.epoch += 1;
-        state.hard.commit = state.hard.commit.max(meta.index);
+        state.hard.commit = state.hard.commit.max(meta.index).max(found.unloaded.last_index().unwrap_or(0));
         let log = log_after(std::mem::take(&mut found.entries), &meta, &state);
         let log_bytes = log.content_bytes();
         if state.hard.commit > log.last() {
@@ -104,7 +105,19 @@ impl<M: Machine, W> Core<M, W> {
         // runs for long would grow without limit.
         (core.snapshot_bytes, core.log_bytes) = (snapshot_bytes, log_bytes);
         core.skipped_damage = found.skipped;
+        core.apply_unloaded(found.unloaded)?;
         Ok(core)
+    }
+
+    /// Applies the entries that lack their data, and removes them from Raft's log, so that no follower gets them.
+    fn apply_unloaded(&mut self, unloaded: UnloadedEntries) -> Result<(), ReplicaError> {
+        let Some(last_index) = unloaded.last_index() else { return Ok(()) };
+
+        self.unloaded = unloaded;
+        self.advance(&mut NullSink)?;
+        self.unloaded = UnloadedEntries::default();
+        self.node.mut_store().trim(last_index, 0);
+        Ok(())
     }
 
     fn with(
@@ -145,6 +158,7 @@ impl<M: Machine, W> Core<M, W> {
             snapshot_running: false,
             wants_checkpoint: false,
             skipped_damage: Vec::new(),
+            unloaded: UnloadedEntries::default(),
             rewrite_until_index: 0,
             snapshot_backoff_ticks: 0,
             snapshot_bytes: 0,

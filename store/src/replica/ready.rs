@@ -26,8 +26,6 @@ const KEEP_SINGLE_MEMBER_BYTES: u64 = 64 << 10;
 /// `Settings::keep_bytes` is lower. A busy cluster writes that much in about a second. A follower with a slow disk then
 /// needs no snapshot.
 const KEEP_MULTI_MEMBER_BYTES: u64 = 16 << 20;
-/// While a follower receives a snapshot, the leader keeps up to this many bytes of the entries after the snapshot.
-const KEEP_FOR_SNAPSHOT_BYTES: u64 = 512 << 20;
 
 /// After this many ticks without a write, the member writes its commit index to the log.
 const IDLE_TICKS: u64 = 5;
@@ -215,8 +213,9 @@ impl<M: Machine, W> Core<M, W> {
         }
 
         let mut responses = Vec::new();
-        for entry in &entries {
-            if let Some(response) = self.apply_entry(entry)? {
+        for mut entry in entries {
+            self.log_bytes += self.wal.load(&mut entry, &mut self.unloaded)? as u64;
+            if let Some(response) = self.apply_entry(&entry)? {
                 responses.push(response);
             }
             self.applied = entry.index;
@@ -334,6 +333,7 @@ impl<M: Machine, W> Core<M, W> {
         let useful_bytes =
             if alone { KEEP_SINGLE_MEMBER_BYTES } else { self.snapshot_bytes.max(KEEP_MULTI_MEMBER_BYTES) };
         let keep = self.settings.keep_bytes.min(useful_bytes);
+        let keep_for_snapshot = self.settings.keep_for_snapshot_bytes.max(keep);
         let applied = self.applied;
         let log = self.node.mut_store();
 
@@ -342,7 +342,7 @@ impl<M: Machine, W> Core<M, W> {
             // freed too, and the follower needs a newer snapshot.
             Some(snapshot) => {
                 log.trim(snapshot.min(applied), keep);
-                log.trim(applied, KEEP_FOR_SNAPSHOT_BYTES.max(keep));
+                log.trim(applied, keep_for_snapshot);
             }
             None => log.trim(applied, keep),
         }

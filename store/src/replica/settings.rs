@@ -20,6 +20,10 @@ pub struct Settings {
     pub snapshot_entries: u64,
     /// Maximum size of the applied entries that stay in memory for slow followers, in bytes.
     pub keep_bytes: u64,
+    /// While a follower receives a snapshot, the leader keeps up to this many bytes of the entries after the snapshot.
+    pub keep_for_snapshot_bytes: u64,
+    /// How many messages of up to 1 MiB a leader sends to a follower that does not respond.
+    pub unconfirmed_messages: usize,
     /// The timeout of proposals and reads, in ticks.
     pub timeout_ticks: u32,
     /// Write-ahead log options.
@@ -61,12 +65,26 @@ impl Settings {
             random_elections: true,
             snapshot_entries: 100_000,
             keep_bytes: 64 << 20,
+            keep_for_snapshot_bytes: 512 << 20,
+            unconfirmed_messages: 256,
             timeout_ticks: TIMEOUT_TICKS,
             wal: wal::Options::default(),
             metrics: StoreMetrics::default(),
             #[cfg(feature = "injected-bugs")]
             injected_bug: None,
         }
+    }
+
+    /// Shrinks the buffers to suit a small quota, which stands for little memory. 0 is no quota.
+    pub fn fit_quota(&mut self, quota_bytes: u64) {
+        if quota_bytes == 0 {
+            return;
+        }
+
+        self.keep_bytes = self.keep_bytes.min(quota_bytes / 8);
+        self.keep_for_snapshot_bytes = self.keep_for_snapshot_bytes.min(quota_bytes / 2);
+        let messages = usize::try_from((quota_bytes / 2) >> 20).unwrap_or(usize::MAX);
+        self.unconfirmed_messages = self.unconfirmed_messages.min(messages.max(16));
     }
 }
 
@@ -90,8 +108,7 @@ pub(super) fn raft_config(settings: &Settings, applied: u64) -> Config {
         applied,
         // Large enough that a follower writes large records.
         max_size_per_msg: 1 << 20,
-        // A leader sends at most 256 messages of 1 MiB to a follower that does not respond.
-        max_inflight_msgs: 256,
+        max_inflight_msgs: settings.unconfirmed_messages,
         max_uncommitted_size: 64 << 20,
         max_committed_size_per_ready: 16 << 20,
         check_quorum: true,

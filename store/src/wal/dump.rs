@@ -31,7 +31,7 @@ pub fn dump(disk: &dyn Disk, dir: &Path, show: &mut dyn FnMut(DumpedRecord)) -> 
 
         for (number, piece) in pieces.into_iter().enumerate() {
             match piece {
-                Piece::Record(record) => show(DumpedRecord { segment: segment.clone(), number, record }),
+                Piece::Record(record, _) => show(DumpedRecord { segment: segment.clone(), number, record }),
                 Piece::Damage(damage) => return Err(damage),
             }
         }

@@ -213,7 +213,7 @@ pub fn record_at(segment: &[u8], nonce: u64, offset: u64) -> Option<(&[u8], u64)
 }
 
 /// Like [`record_at`], for `bytes` that begin at `offset`.
-fn first_record(bytes: &[u8], nonce: u64, offset: u64) -> Option<(&[u8], u64)> {
+pub(super) fn first_record(bytes: &[u8], nonce: u64, offset: u64) -> Option<(&[u8], u64)> {
     let (length, crc) = record_header(bytes)?;
     let payload = bytes.get(RECORD_HEADER..)?.get(..usize::try_from(length).ok()?)?;
 

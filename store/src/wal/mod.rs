@@ -13,6 +13,7 @@ pub mod format;
 mod recover;
 mod replay;
 mod scan;
+mod unloaded;
 
 pub use check::LogFile;
 pub use dump::{DumpedRecord, dump};
@@ -20,6 +21,7 @@ pub use end_mark::END_MARK_FILE;
 pub use format::{Identity, SnapshotMarker, State};
 pub use recover::identity;
 pub use replay::{RecoveredLog, Repair};
+pub use unloaded::UnloadedEntries;
 
 use crate::disk::{Disk, DiskError, DiskFile, remove_if_present};
 use end_mark::EndMark;
@@ -82,6 +84,8 @@ pub struct Options {
     pub prepare_ahead: bool,
     /// Records the duration of every sync. With `None`, the log never reads the clock.
     pub sync_seconds: Option<Arc<Histogram>>,
+    /// How much of the committed entries' data recovery keeps in memory. See [`UnloadedEntries`] for the rest.
+    pub recovered_bytes: usize,
 }
 
 /// The default length of a segment, 32 MiB. Filling it takes a few seconds at full speed, which leaves time to
@@ -94,7 +98,13 @@ const FIRST_SEGMENT_LEN: u64 = 2 << 20;
 
 impl Default for Options {
     fn default() -> Self {
-        Self { segment_len: SEGMENT_LEN, nonce_seed: 0, prepare_ahead: false, sync_seconds: None }
+        Self {
+            segment_len: SEGMENT_LEN,
+            nonce_seed: 0,
+            prepare_ahead: false,
+            sync_seconds: None,
+            recovered_bytes: usize::MAX,
+        }
     }
 }
 
@@ -204,6 +214,14 @@ impl Wal {
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
         self.sealed.len() as u64 * self.options.segment_len + self.len
+    }
+
+    /// See [`UnloadedEntries::load`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn load(&self, entry: &mut Entry, unloaded: &mut UnloadedEntries) -> Result<usize, WalError> {
+        unloaded.load(entry, &*self.disk, &self.dir)
     }
 
     /// The state in the last record.

@@ -7,6 +7,7 @@ use super::end_mark::{self, EndMark};
 use super::format::{FIRST_RECORD, Header, HeaderError, VERSION};
 use super::replay::{RecoveredLog, Repair, Replay};
 use super::scan::{Piece, ScannedSegment, scan};
+use super::unloaded::RecordPlace;
 use super::{Identity, Options, SealedSegment, Wal, WalError, segment_name, segment_sequence};
 use crate::disk::{Disk, DiskError, DiskFile, read_all, read_into};
 use std::collections::VecDeque;
@@ -32,7 +33,7 @@ struct Recovery {
 }
 
 impl Recovery {
-    fn read(disk: &dyn Disk, dir: &Path, sequences: &[u64]) -> Result<Self, WalError> {
+    fn read(disk: &dyn Disk, dir: &Path, sequences: &[u64], recovered_bytes: usize) -> Result<Self, WalError> {
         let mut recovery = Self::default();
         let mut bytes = Vec::new();
         let mut expected = None;
@@ -56,6 +57,7 @@ impl Recovery {
                 }
                 Err(error) => return Err(error),
             }
+            recovery.replay.unload(recovered_bytes);
         }
 
         Ok(recovery)
@@ -74,8 +76,8 @@ impl Recovery {
         }
 
         for piece in std::mem::take(&mut scanned.pieces) {
-            let record = match piece {
-                Piece::Record(record) => record,
+            let (record, place) = match piece {
+                Piece::Record(record, offsets) => (record, RecordPlace { segment: scanned.header, offsets }),
                 Piece::Damage(damage) => {
                     self.replay.add_damage(damage);
                     continue;
@@ -91,7 +93,7 @@ impl Recovery {
                 self.replay.add_damage(WalError::Damaged { file, offset: before.end, what });
             }
 
-            let added = self.replay.add_record(record);
+            let added = self.replay.add_record(record, &place);
             added.map_err(|what| WalError::Damaged { file: path.clone(), offset: scanned.end, what })?;
         }
 
@@ -135,7 +137,8 @@ impl Wal {
         // The mark is read first, because `verify` reads a log that may be growing.
         let mark = EndMark::read(&*disk, dir);
         let sequences = segments(&*disk, dir)?;
-        let Recovery { replay, sealed, unreadable, current, unfinished } = Recovery::read(&*disk, dir, &sequences)?;
+        let Recovery { replay, sealed, unreadable, current, unfinished } =
+            Recovery::read(&*disk, dir, &sequences, options.recovered_bytes)?;
 
         let last_index = replay.last_index;
         let removed = sequences.first().filter(|first| **first > 1).map(|first| dir.join(segment_name(first - 1)));

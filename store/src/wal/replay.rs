@@ -6,6 +6,7 @@
 //! entry, and a snapshot must cover everything before it. If no entry follows, the loss is unknown.
 
 use super::format::Record;
+use super::unloaded::{RecordPlace, UnloadedEntries};
 use super::{SNAPSHOTS, SnapshotMarker, State, WalError};
 use raft::eraftpb::Entry;
 use std::collections::VecDeque;
@@ -26,6 +27,8 @@ pub struct RecoveredLog {
     pub repair: Option<Repair>,
     /// The damage that was skipped without a loss. It is still on the disk.
     pub skipped: Vec<WalError>,
+    /// Those of the `entries` that lack their data.
+    pub unloaded: UnloadedEntries,
 }
 
 /// A torn record at the end of the log, which was removed after a crash. It contained nothing acknowledged.
@@ -70,7 +73,8 @@ impl Replay {
     ///
     /// # Errors
     /// When the record is inconsistent with the preceding ones.
-    pub fn add_record(&mut self, record: Record) -> Result<(), String> {
+    pub fn add_record(&mut self, record: Record, place: &RecordPlace) -> Result<(), String> {
+        self.log.unloaded.note_record(&record.entries, place);
         self.log.state = record.state;
         for marker in record.markers {
             if marker.installed {
@@ -91,6 +95,12 @@ impl Replay {
             self.add_entry(entry)?;
         }
         Ok(())
+    }
+
+    /// Keeps only the last `max_bytes` of the committed entries' data in memory.
+    pub fn unload(&mut self, max_bytes: usize) {
+        let RecoveredLog { unloaded, entries, state, .. } = &mut self.log;
+        unloaded.unload(entries, state.hard.commit, max_bytes);
     }
 
     fn add_entry(&mut self, entry: Entry) -> Result<(), String> {

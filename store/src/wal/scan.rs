@@ -2,11 +2,13 @@
 
 use super::WalError;
 use super::format::{self, FIRST_RECORD, Header, HeaderError, Record, VERSION};
+use std::ops::Range;
 use std::path::Path;
 
 /// A part of a segment.
 pub(super) enum Piece {
-    Record(Record),
+    /// A record, with its offsets in the segment.
+    Record(Record, Range<u64>),
     /// Bytes that may have held any number of records.
     Damage(WalError),
 }
@@ -44,7 +46,7 @@ pub(super) fn scan(path: &Path, bytes: &[u8], is_last: bool) -> Result<Option<Sc
         if let Some((payload, next)) = format::record_at(bytes, header.nonce, end) {
             let record = format::decode_record(payload)
                 .ok_or_else(|| damaged(end, "a record with a right checksum has a wrong form".to_owned()))?;
-            pieces.push(Piece::Record(record));
+            pieces.push(Piece::Record(record, end..next));
             end = next;
         } else if is_zero_from(bytes, end) {
             break false;

@@ -376,7 +376,8 @@ impl World {
         settings.random_elections = false;
         settings.snapshot_entries = 20;
         settings.keep_bytes = 2_000;
-        settings.wal = Options { segment_len: 4_096, nonce_seed: nonce, ..Options::default() };
+        let recovered_bytes = if nonce % 2 == 0 { 64 } else { usize::MAX };
+        settings.wal = Options { segment_len: 4_096, nonce_seed: nonce, recovered_bytes, ..Options::default() };
         settings.injected_bug = injected_bug;
 
         let disk: Arc<dyn Disk> = Arc::new(node.disk.clone());

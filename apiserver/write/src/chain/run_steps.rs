@@ -6,7 +6,7 @@
 use minipod_api_types::{DecodedObject, Service};
 use minipod_apiserver_http::notes;
 use minipod_apiserver_kinds::{self as kinds, ObjectDraft, Subresource, WriteContext, managed_fields};
-use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_storage::{error::ApiError, growth::Growth};
 use minipod_decisions::{closed_apps, dependencies};
 use minipod_kube_schema::ineffective;
 use minipod_proto::{
@@ -66,6 +66,10 @@ impl<'a> Admission<'a> {
     /// Turns `new`, the object as it was sent, into the object to store. `old` is the stored object of an update. Both
     /// have the request's API version at first.
     pub async fn run_steps(&mut self, old: Option<&Object>, new: &mut Object) -> Result<(), ApiError> {
+        if steps::of(self.request).any(|step| step == Step::StoreSpace) {
+            self.chain.registry.storage.admit(|| growth(old, new, self.request.origin)).await?;
+        }
+
         let old = old.cloned().map(ObjectDraft::from);
         let mut draft = ObjectDraft::from(std::mem::take(new));
         let result = self.run_steps_on_draft(old.as_ref(), &mut draft).await;
@@ -102,7 +106,7 @@ impl<'a> Admission<'a> {
 
         for step in steps::of(request) {
             match step {
-                Step::StoreSpace => registry.space.admit()?,
+                Step::StoreSpace => {}
                 Step::IneffectiveFields if has_spec && ineffective::may_have_warnings(kind, new.as_pod()) => {
                     notes::add(|notes| notes.warnings.extend(ineffective::warnings(kind, &new.to_json())));
                 }
@@ -430,5 +434,14 @@ fn merge_results(first: Result<(), ApiError>, second: Result<(), ApiError>) -> R
             Err(ApiError::Invalid(first))
         }
         (first, second) => first.and(second),
+    }
+}
+
+/// Controllers and the server itself must be able to record what they do, such as the end of a backup.
+fn growth(old: Option<&Object>, new: &Object, origin: Origin) -> Growth {
+    match old {
+        None => Growth::Object,
+        Some(old) if origin == Origin::Client => Growth::Bytes(new.encoded_len().saturating_sub(old.encoded_len())),
+        Some(_) => Growth::Bytes(0),
     }
 }

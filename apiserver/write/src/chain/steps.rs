@@ -105,7 +105,7 @@ const ALL_BUT_CLIENTS: &[Origin] = &[Controller, Bookkeeping, Trial, Node, Serve
 
 const STEPS: &[Row] = &[
     // A node must be able to join even if the datastore is full.
-    Row { step: Step::StoreSpace, operations: &[Create], skipped_by: &[Node] },
+    Row { step: Step::StoreSpace, operations: &[Create, Update], skipped_by: &[Node] },
     // Before the defaults, which drop one such field.
     Row { step: Step::IneffectiveFields, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::Defaults, operations: &[Create, Update], skipped_by: NOBODY },

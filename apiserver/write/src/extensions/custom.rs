@@ -55,7 +55,8 @@ impl Extensions {
 
     /// The `openAPIV3Schema` of a version as it is stored. Unlike the parsed schema, it has the descriptions.
     pub fn stored_schema(&self, served: &CustomVersion) -> Option<Json> {
-        let mut stored = self.registry.cache.get(Kind::CustomResourceDefinition, &served.name())?.object.to_json();
+        let mut stored =
+            self.registry.cache.get(Kind::CustomResourceDefinition, &served.name())?.object.peek().to_json();
         let position = served.definition.position(&served.version().api_version)?;
         let version = stored.pointer_mut(&format!("/spec/versions/{position}"))?;
         Some(version.pointer_mut("/schema/openAPIV3Schema").map(Json::take).unwrap_or_default())

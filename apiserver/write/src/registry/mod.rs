@@ -157,10 +157,10 @@ impl Registry {
             storage_index: storage_index::FollowedIndex::new(&cache),
             conflicts: metrics.counter("minipod_write_conflicts_total", &[], help),
             write_batcher: write_batcher::WriteBatcher::new(storage.clone(), metrics),
+            space: Arc::clone(&storage.space),
             storage,
             cache,
             write_locks: WriteLocks::default(),
-            space: Arc::default(),
             settings: SettingsSlot::default(),
             gated_features: GATED_FEATURES,
         }
