@@ -9,6 +9,7 @@ use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser};
 use minipod_client::Servers;
 use minipod_identity::join::JoinToken;
+use minipod_proto::boot_record::DEFAULT_RUN_DIR;
 use minipod_proto::publishing::{POLICY_ALL, POLICY_LABEL, POLICY_REQUESTED};
 use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::Taint;
@@ -23,8 +24,6 @@ use crate::node::pressure::eviction;
 use crate::node::pressure::thresholds::{EvictionLimits, GracePeriods, thresholds};
 use crate::security::sysctls::SysctlPattern;
 use crate::security::users::IdPool;
-
-const DEFAULT_RUN_DIR: &str = "/run/minipod";
 
 /// The node agent of minipod: runs the pods of one machine.
 #[derive(Debug, Clone, Parser)]

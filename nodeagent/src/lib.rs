@@ -32,6 +32,7 @@
 //!  reset                    removes the pods, network and files of a stopped agent
 //!  check                    validates the options and the machine, and runs a trial container
 //!  agent                    assembles the components, and handles messages from the API server
+//!  boot_record              what the node keeps on its disk to start pods without an API server
 //!  migrate                  converts earlier formats of the data directory, and finds pods that need a restart
 //!  config                   command-line flags
 //!  housekeeping, streams    eviction and image garbage collection; user requests such as logs and exec
@@ -57,6 +58,7 @@
 
 pub mod agent;
 pub mod api;
+pub mod boot_record;
 mod check;
 pub mod config;
 mod connections;

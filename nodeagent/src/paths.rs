@@ -99,6 +99,24 @@ impl Paths {
         self.run.join("sources")
     }
 
+    /// The directory of the [boot record](crate::boot_record).
+    #[must_use]
+    pub fn boot_record(&self) -> PathBuf {
+        self.data.join("boot-record")
+    }
+
+    /// An empty file that exists once an API server has sent the node's pods since the boot.
+    #[must_use]
+    pub fn contact_marker(&self) -> PathBuf {
+        self.run.join("has-contact")
+    }
+
+    /// The file that describes the pods while the node has no API server.
+    #[must_use]
+    pub fn local_status(&self) -> PathBuf {
+        self.run.join(minipod_proto::boot_record::STATUS_FILE)
+    }
+
     /// All pods' data directories.
     #[must_use]
     pub fn pods_data(&self) -> PathBuf {
@@ -262,7 +280,11 @@ impl Paths {
     pub fn in_run_dir(&self) -> Vec<PathBuf> {
         let daemon_paths = [self.dns_lock(), self.dns_clients(), self.gateway(), self.virtual_ips()];
         let others = [self.pods_run(), self.sources(), self.kubelet_mount_marker(), self.run.join("agent.lock")];
-        daemon_paths.into_iter().chain(others).chain([self.warnings()]).collect()
+        daemon_paths
+            .into_iter()
+            .chain(others)
+            .chain([self.warnings(), self.contact_marker(), self.local_status()])
+            .collect()
     }
 
     /// The files with the node's credentials.
@@ -289,6 +311,7 @@ impl Paths {
             self.host_disks(),
             self.kept_layers(),
             self.clean_shutdown(),
+            self.boot_record(),
         ]);
 
         all.extend([self.cluster(), self.cluster().with_extension("position"), self.cluster().with_extension("level")]);

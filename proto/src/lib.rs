@@ -48,6 +48,7 @@ pub mod api_level;
 pub mod apparmor;
 pub mod autoscaler_v1;
 pub mod base64;
+pub mod boot_record;
 pub mod cidr;
 pub mod claim_class;
 pub mod claims;

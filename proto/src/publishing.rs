@@ -256,10 +256,10 @@ pub fn is_public_address(address: IpAddr) -> bool {
     }
 }
 
-/// The problems of a node's [`PUBLIC_LABEL`] and [`POLICY_LABEL`].
+/// The problems of a node's [`PUBLIC_LABEL`] and [`POLICY_LABEL`], and of the label for its boot record.
 #[must_use]
 pub fn label_problems(node: &Labels) -> Vec<Problem> {
-    let mut problems = Vec::new();
+    let mut problems = Vec::from_iter(crate::boot_record::label_problem(node));
     for (key, allowed) in [(PUBLIC_LABEL, ["true", "false"]), (POLICY_LABEL, [POLICY_ALL, POLICY_REQUESTED])] {
         if let Some(value) = node.get(key).filter(|value| !allowed.contains(&value.as_str())) {
             let wanted = format!("want {}", allowed.join(" or "));

@@ -75,6 +75,7 @@ pub mod members;
 pub mod network;
 pub mod objects;
 pub mod output_file;
+pub mod own_node;
 pub mod pod_choice;
 pub mod problems;
 pub mod projects;

@@ -28,6 +28,7 @@ use minictl_core::connection::known_servers::KnownServers;
 use minictl_core::connection::{self, Connection, ConnectionArgs};
 use minictl_core::error::CliError;
 use minictl_core::network::{self, address};
+use minictl_core::own_node::OwnNode;
 use minictl_core::problems::{self, alerts, silence};
 use minictl_core::{console, gateway, images, rollouts, volumes, why};
 use minipod_client::ClientError;
@@ -251,12 +252,19 @@ pub fn main(words: Vec<OsString>, machine: &dyn Machine) -> ExitCode {
 
     let known_servers = KnownServers::default();
     cli.connection.known_servers = Some(known_servers.clone());
-    let result = runtime.block_on(run(cli, words.first(), machine));
+    let result = runtime.block_on(run(&cli, words.first(), machine));
     runtime.block_on(known_servers.finish());
 
     // minictl must not wait for a thread that still reads standard input.
     runtime.shutdown_background();
-    match result {
+    let has_no_server = matches!(&result, Err(CliError::Client(error)) if error.is_transient());
+    let own_node = has_no_server.then(OwnNode::read).flatten();
+    let local_log = match (&own_node, &cli.command) {
+        (Some(node), Command::Logs(options)) => node.print_log(options, cli.connection.namespace.as_deref()),
+        _ => None,
+    };
+
+    match local_log.unwrap_or(result) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             console::report(&error);
@@ -265,13 +273,14 @@ pub fn main(words: Vec<OsString>, machine: &dyn Machine) -> ExitCode {
             {
                 console::report(&missing_disk);
             }
+            own_node.iter().for_each(OwnNode::report);
             error.exit_code()
         }
     }
 }
 
 /// Runs the command. `called` is the name or path that minictl was invoked with.
-async fn run(cli: Cli, called: Option<&OsString>, machine: &dyn Machine) -> Result<(), CliError> {
+async fn run(cli: &Cli, called: Option<&OsString>, machine: &dyn Machine) -> Result<(), CliError> {
     let args = &cli.connection;
     let connect = || connection::open(args);
     match &cli.command {

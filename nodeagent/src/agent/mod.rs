@@ -4,8 +4,10 @@
 //! *steps* such as starting a container, and a *supervisor* (shim), the parent process of its containers. A *lease* is
 //! a pod's time-limited permission to run, and the *outbox* queues reports for the API server.
 
+mod alone;
 mod devices;
 pub mod disks;
+mod recording;
 mod routing;
 mod scrub;
 mod server_names;
@@ -134,6 +136,11 @@ pub struct Agent {
     housekeeping: HousekeepingSettings,
     /// Whether there is a session with an API server.
     is_connected: AtomicBool,
+    /// Notified when a session has ended or failed to open.
+    session_lost: tokio::sync::Notify,
+    /// Locked while a message from an API server or the boot record is applied.
+    applying: tokio::sync::Mutex<()>,
+    recorder: recording::Recorder,
     /// The revision of the Service endpoints that the API server has last asked this node to confirm.
     routing_revision: watch::Sender<Option<i64>>,
 }
@@ -258,6 +265,9 @@ impl Agent {
             starts: StartIds::begin(&paths.starts()),
             housekeeping,
             is_connected: AtomicBool::new(false),
+            session_lost: tokio::sync::Notify::new(),
+            applying: tokio::sync::Mutex::default(),
+            recorder: recording::Recorder::new(&paths),
             routing_revision: watch::Sender::new(None),
         })
     }
@@ -474,6 +484,7 @@ fn sessions(
     Sessions {
         servers: config.server.clone(),
         known,
+        is_installed: config.run_dir == Path::new(minipod_proto::boot_record::DEFAULT_RUN_DIR),
         tokens: host.tokens.clone(),
         dialer,
         node: host.node.name.clone(),

@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use minipod_clock::Timers;
+use minipod_component_base::lock;
 use minipod_proto::Resource;
 use minipod_proto::claims;
 use minipod_proto::references::{Reference, references};
@@ -54,6 +55,7 @@ impl SessionHandler for Agent {
     }
 
     async fn use_registration(&self, server: &str, response: &RegisterResponse) -> Result<(), String> {
+        self.set_disowned(false).await;
         self.use_level().await;
 
         // Apply the encryption stage (the cluster's progress in enabling WireGuard) first, because pods can send
@@ -85,6 +87,7 @@ impl SessionHandler for Agent {
         if is_connected {
             self.host.node.report_changed_status();
         } else {
+            self.session_lost.notify_one();
             self.host.images.end_session();
             self.sessions.cluster.history.hasten(Urgency::Important);
             self.save_history_if_due();
@@ -94,14 +97,22 @@ impl SessionHandler for Agent {
     }
 
     async fn receive(&self, server: &str, message: ServerMessage) {
+        let _applying = self.applying.lock().await;
+        if message.message.as_ref().is_some_and(is_recorded) {
+            self.recorder.changed.notify_one();
+        }
+
         let is_rejected = self.sessions.cluster.mismatch().is_some();
         match message.message {
             Some(Message::OpenStream(open)) => self.streams.open(server, open),
-            Some(Message::NodeDeleted(deleted)) => tracing::warn!(
-                node = self.host.node.name,
-                pods_removed_after_s = deleted.pods_removed_after_seconds,
-                "this machine's Node object was deleted, and its pods are removed: restart this agent if the machine is to stay in the cluster"
-            ),
+            Some(Message::NodeDeleted(deleted)) => {
+                self.set_disowned(true).await;
+                tracing::warn!(
+                    node = self.host.node.name,
+                    pods_removed_after_s = deleted.pods_removed_after_seconds,
+                    "this machine's Node object was deleted, and its pods are removed: restart this agent if the machine is to stay in the cluster"
+                );
+            }
             Some(Message::LeaseGrant(grant)) => self.host.leases.apply_grant(&grant),
             // The wrong datastore knows neither all of this node's pods nor all nodes that they talk to, so the agent
             // obeys no other message from its API server.
@@ -133,6 +144,9 @@ impl SessionHandler for Agent {
                 self.host.policies.mark_deleted(&gone.uid);
                 self.host.retained_logs.forget_origin(&gone.uid);
                 self.pods.remove(&gone);
+                if let Some(pod) = Uid::parse(&gone.uid).and_then(|uid| self.pods.get(&uid)) {
+                    self.forget_pod(&pod).await;
+                }
             }
             Some(Message::PodStatusAck(ack)) => self.handle_acknowledgement(&ack),
             Some(Message::Routes(routes)) => self.use_routes(routes).await,
@@ -175,6 +189,7 @@ impl SessionHandler for Agent {
 
     async fn node_removed(&self) {
         tracing::warn!(node = self.host.node.name, "this machine's Node object was deleted: the agent ends its pods");
+        self.set_disowned(true).await;
         self.gateway.update(minipod_proto::v1::GatewayChanges { is_complete: true, ..Default::default() });
         self.addresses.update(Default::default());
         self.apply_snapshot(Vec::new()).await;
@@ -184,6 +199,7 @@ impl SessionHandler for Agent {
         // In the elections, this machine would pass for the original. The next session brings the list again.
         self.addresses.update(minipod_proto::v1::MovingAddresses::default());
         self.host.network.set_duplicate(true).await;
+        self.set_disowned(true).await;
     }
 
     fn heartbeat(&self) {
@@ -238,7 +254,11 @@ impl Agent {
         pods.iter_mut().for_each(use_versioned_names);
         self.pods.snapshot(pods);
         self.refresh_volumes(|_| true).await;
+        self.recorder.changed.notify_one();
         if self.host.states.mark_snapshot_received() {
+            if let Err(error) = std::fs::write(self.host.paths.contact_marker(), []) {
+                tracing::warn!(%error, "the next agent may take this for a new boot");
+            }
             let host = self.host.clone();
             let pods = self.pods.clone();
             spawn_blocking(move || remove_strays(&host, &pods));
@@ -260,10 +280,14 @@ impl Agent {
         use_versioned_names(&mut pod);
         let has_projection = pod.spec().ordinary_volumes().any(is_projection);
 
+        let ending = pod.is_terminating().then(|| pod.clone());
         // A change usually concerns only the pod's status, which this agent has reported itself. Then there is nothing
         // to refresh.
         if self.pods.upsert(pod) && has_projection {
             self.refresh_volumes(move |pod| pod.uid() == uid).await;
+        }
+        if let Some(pod) = ending {
+            self.forget_pod(&pod).await;
         }
     }
 
@@ -350,13 +374,15 @@ impl Agent {
     }
 
     /// Applies the pod network's encryption stage and the routes to the other nodes' pods.
-    async fn use_routes(&self, message: Routes) {
+    pub(super) async fn use_routes(&self, message: Routes) {
         self.use_level().await;
 
         let stage = Stage::from_api(message.encryption());
         let holders = message.moving_addresses.iter();
         let vip_owners = holders.filter_map(|(address, node)| Some((address.parse().ok()?, node.clone()))).collect();
+        let encryption = message.encryption;
         let Some(routes) = self.sessions.routes.apply(message) else { return };
+        *lock(&self.recorder.routes) = Some(Routes { routes: routes.clone(), encryption, ..Routes::default() });
         let others = routes.iter().filter(|route| route.node != self.host.node.name);
         let nodes = others.clone().filter_map(other_node).collect();
         let peers = others.filter_map(peer).collect();
@@ -365,4 +391,20 @@ impl Agent {
             self.host.network.use_api(self.sessions.known.forward()).await;
         }
     }
+}
+
+/// Whether the message may change the boot record.
+fn is_recorded(message: &Message) -> bool {
+    matches!(
+        message,
+        Message::PodUpsert(_)
+            | Message::PodGone(_)
+            | Message::ConfigMap(_)
+            | Message::Secret(_)
+            | Message::Claim(_)
+            | Message::SourceGone(_)
+            | Message::Routes(_)
+            | Message::NetworkRules(_)
+            | Message::Gateway(_)
+    )
 }

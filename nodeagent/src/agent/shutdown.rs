@@ -27,6 +27,7 @@ impl Agent {
     /// open during this call.
     pub async fn shut_down(&self, periods: ShutdownPeriods) {
         tracing::info!(pods = self.pods.count(), ?periods, "the machine shuts down: the agent ends its pods");
+        self.freeze_boot_record().await;
         self.host.node.announce_shutdown();
         self.addresses.withdraw();
         let states = self.host.states.all();

@@ -3,12 +3,13 @@
 //! server. The list and the choice are saved in a file, because after an agent restart the servers on its command line
 //! may be gone.
 
-use std::net::{IpAddr, SocketAddr, SocketAddrV4};
-use std::path::PathBuf;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-use minipod_component_base::lock;
+use minipod_component_base::{ip, lock};
 use minipod_fs::replace::Fsync;
+use minipod_identity::kubeconfig::Kubeconfig;
 use minipod_proto::v1::ApiServers;
 use minipod_scrub::protected::ProtectedFile;
 use serde::{Deserialize, Serialize};
@@ -118,6 +119,16 @@ impl KnownServers {
     fn save(&self, record: &ServerRecord) -> std::io::Result<()> {
         self.file.write(&serde_json::to_vec(record)?)
     }
+}
+
+/// The URL of this machine's API server, whatever address the machine has now. The server updates its `admin.conf` when
+/// it starts. Until then it is reached at loopback.
+pub(super) fn own_server() -> Option<String> {
+    let admin = Path::new(minipod_client::LOCAL_ADMIN);
+    let url = Kubeconfig::read(admin).and_then(|file| file.login(None, admin)).ok()?.server;
+    let address: SocketAddr = url.strip_prefix("https://")?.parse().ok()?;
+
+    Some(if ip::is_own(address.ip()) { url } else { format!("https://{}:{}", Ipv4Addr::LOCALHOST, address.port()) })
 }
 
 /// One address for each running server. For a dual-stack server it is the one in the IP family of the URL `server`,

@@ -144,6 +144,8 @@ pub struct Sessions {
     pub servers: Servers,
     /// Additional API servers, whose addresses the agent has received in its sessions.
     pub known: KnownServers,
+    /// Whether this is the agent of an installed machine, which may have an API server of its own.
+    pub is_installed: bool,
     /// The pods' service account tokens, which the agent fetches over the session's connection.
     pub tokens: Arc<Tokens>,
     /// Connects to the API servers.
@@ -189,7 +191,8 @@ impl Sessions {
 
             // The addresses in `known` are TLS ports, so only an agent with credentials can use them.
             if self.dialer.credentials.is_some() {
-                rotation.set_learned(&self.known.urls());
+                let own = self.is_installed.then(super::servers::own_server).flatten();
+                rotation.set_learned(&Vec::from_iter(own.into_iter().chain(self.known.urls())));
             }
 
             if mode == Mode::Normal && error.is_node_removed() {
@@ -206,7 +209,7 @@ impl Sessions {
                 SessionError::WrongDatastore => {}
                 _ if text == last_error => tracing::debug!(error = %text, "session ended"),
                 _ => {
-                    tracing::warn!(error = %text, "no session with the API server: it is tried again, pods run on");
+                    tracing::warn!(error = %text, "no session with the API server: it is tried again");
                     last_error = text;
                 }
             }

@@ -19,6 +19,9 @@ use minipod_proto::references::{Reference, references};
 use minipod_proto::v1::{ConfigMap, PersistentVolumeClaim, Pod, Secret, SourceGone};
 use prost::Message;
 
+/// How the name of a Secret's file begins.
+pub const SECRET_PREFIX: &str = "secret_";
+
 /// The content of an object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Content {
@@ -153,6 +156,28 @@ impl Sources {
         references(pod).into_iter().filter_map(with_content).collect()
     }
 
+    /// The files of the known objects that a pod needs, including the pull Secrets of its injected sidecars.
+    #[must_use]
+    pub fn files_of(&self, pod: &Pod) -> Vec<PathBuf> {
+        let own = references(pod).into_iter().map(|reference| (pod.namespace().to_owned(), reference));
+        let pull_secrets = pod.spec().helpers.iter().flat_map(|sidecar| &sidecar.image_pull_secrets);
+        let of_sidecars = pull_secrets
+            .filter_map(|key| key.split_once('/'))
+            .map(|(namespace, name)| (namespace.to_owned(), Reference::Secret(name.to_owned())));
+
+        let inner = lock(&self.inner);
+        own.chain(of_sidecars).filter(|key| inner.objects.contains_key(key)).filter_map(|key| self.path(&key)).collect()
+    }
+
+    /// Stores an object from a copy of its file.
+    pub fn restore(&self, file_name: &str, bytes: &[u8]) {
+        match decode(file_name, bytes) {
+            Ok(Some((key, content))) => self.put(key, content, bytes),
+            Ok(None) => {}
+            Err(error) => tracing::warn!(file_name, %error, "a kept object is unreadable"),
+        }
+    }
+
     fn put(&self, key: Key, content: Content, bytes: &[u8]) {
         let Some(path) = self.path(&key) else {
             tracing::error!(?key, "the API server sent an object with an impossible name");
@@ -262,18 +287,20 @@ fn save(dir: &std::path::Path, path: &std::path::Path, bytes: &[u8]) -> io::Resu
 }
 
 fn read(path: &std::path::Path) -> io::Result<Option<(Key, Content)>> {
-    let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
-    let mut parts = name.splitn(3, '_');
+    decode(path.file_name().and_then(|name| name.to_str()).unwrap_or_default(), &std::fs::read(path)?)
+}
+
+fn decode(file_name: &str, bytes: &[u8]) -> io::Result<Option<(Key, Content)>> {
+    let mut parts = file_name.splitn(3, '_');
     let (Some(kind), Some(namespace), Some(name)) = (parts.next(), parts.next(), parts.next()) else {
         return Ok(None);
     };
 
-    let bytes = std::fs::read(path)?;
     let (reference, content) = match kind {
-        "configmap" => (Reference::ConfigMap(name.to_owned()), map_content(&ConfigMap::decode(bytes.as_slice())?)),
-        "secret" => (Reference::Secret(name.to_owned()), secret_content(&Secret::decode(bytes.as_slice())?)),
+        "configmap" => (Reference::ConfigMap(name.to_owned()), map_content(&ConfigMap::decode(bytes)?)),
+        "secret" => (Reference::Secret(name.to_owned()), secret_content(&Secret::decode(bytes)?)),
         "claim" => {
-            let claim = PersistentVolumeClaim::decode(bytes.as_slice())?;
+            let claim = PersistentVolumeClaim::decode(bytes)?;
             (Reference::Claim(name.to_owned()), claim_content(&claim))
         }
         _ => return Ok(None),

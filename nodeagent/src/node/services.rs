@@ -151,6 +151,8 @@ pub struct NodeServices {
     has_requests: AtomicBool,
     /// Whether this agent has seen the DNS server run.
     has_dns: AtomicBool,
+    /// See [`NodeServices::freeze_file`].
+    is_file_frozen: AtomicBool,
     changed: Notify,
 }
 
@@ -203,6 +205,7 @@ impl NodeServices {
             refused: Mutex::default(),
             has_requests: AtomicBool::new(false),
             has_dns: AtomicBool::new(false),
+            is_file_frozen: AtomicBool::new(false),
             changed: Notify::new(),
         };
         for message in copy {
@@ -223,6 +226,18 @@ impl NodeServices {
     pub fn reserve_servers(&self, urls: Vec<String>) {
         *lock(&self.own_servers) = urls;
         self.changed.notify_one();
+    }
+
+    /// Saves no further change, so that a boot without an API server finds the endpoints from before the shutdown.
+    pub fn freeze_file(&self) {
+        self.is_file_frozen.store(true, Ordering::Relaxed);
+    }
+
+    /// The node's labels as an API server has sent them. Empty until then.
+    #[must_use]
+    pub fn labels(&self) -> BTreeMap<String, String> {
+        let known = lock(&self.known);
+        known.as_ref().and_then(|known| known.labels.clone()).map(|own| own.labels).unwrap_or_default()
     }
 
     /// The nameserver for new pods; `None` if the node has none.
@@ -453,6 +468,10 @@ impl NodeServices {
 
     /// Updates the file. `settings` contains the reserved addresses, the zone and the labels.
     fn save(&self, data_plane: &mut DataPlane, changes: ServiceChanges, settings: NetworkRules) -> io::Result<()> {
+        if self.is_file_frozen.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+
         let has_new_settings = settings != data_plane.saved_settings;
         if data_plane.file.is_current() && (!changes.is_empty() || has_new_settings) {
             let mut change = if has_new_settings { settings.clone() } else { NetworkRules::default() };

@@ -32,6 +32,8 @@ pub struct PodState {
     pub shim: Option<Shim>,
     /// The newest run of each container that has ever started.
     pub runs: BTreeMap<String, LatestRun>,
+    /// Why a container waits, if one does.
+    pub waiting: Option<String>,
     /// Whether the agent has determined the pod's state on this node. Before that, the other fields are incomplete.
     pub is_known: bool,
     /// Whether the pod is stopped for a node shutdown: it has no processes left, and its status report is queued for
@@ -106,6 +108,8 @@ pub struct PodStates {
     states: Mutex<BTreeMap<Uid, watch::Receiver<PodState>>>,
     /// Whether the API server has sent its first snapshot, the list of this node's pods.
     has_snapshot: AtomicBool,
+    /// Whether pods have started from the boot record.
+    has_booted_alone: AtomicBool,
 }
 
 impl PodStates {
@@ -123,6 +127,18 @@ impl PodStates {
     /// started.
     pub fn mark_snapshot_received(&self) -> bool {
         !self.has_snapshot.swap(true, Ordering::Relaxed)
+    }
+
+    /// Records that pods start from the [boot record](crate::boot_record).
+    pub fn mark_alone(&self) {
+        self.has_booted_alone.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the pods are those of the boot record, and no API server has responded since. They then start with what
+    /// the node has, because the internet may be down too.
+    #[must_use]
+    pub fn is_alone(&self) -> bool {
+        self.has_booted_alone.load(Ordering::Relaxed) && !self.has_snapshot()
     }
 
     /// Whether the agent has learned since its start which pods the node should have.
@@ -220,11 +236,11 @@ impl PodStates {
     /// exited.
     ///
     /// `None` while the agent does not know this for all pods. After its start, the agent has to wait until each pod's
-    /// supervisor has responded. If it has found no pods on the node, it also has to wait for the API server's list.
+    /// supervisor has responded. After a reboot, it also has to wait for the API server's list.
     #[must_use]
     pub fn images_in_use(&self) -> Option<HashSet<Digest>> {
         let states = lock(&self.states);
-        if states.is_empty() && !self.has_snapshot.load(Ordering::Relaxed) {
+        if (states.is_empty() && !self.has_snapshot()) || self.is_alone() {
             return None;
         }
         if !states.values().all(|state| state.borrow().is_known) {

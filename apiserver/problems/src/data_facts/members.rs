@@ -2,6 +2,7 @@
 
 use minipod_apiserver_problem_rules::data::{OngoingFailure, StoreMemberFacts};
 use minipod_proto::v1::{StoreMember, Time};
+use tonic::codegen::http::Uri;
 
 /// The state of all members; empty if all are healthy. `before` is the previous result.
 pub(super) fn facts(report: &[StoreMember], before: &[StoreMemberFacts], now: Time) -> Vec<StoreMemberFacts> {
@@ -24,6 +25,7 @@ pub(super) fn facts(report: &[StoreMember], before: &[StoreMemberFacts], now: Ti
         all.push(StoreMemberFacts {
             absence: OngoingFailure::after(known, reason, now),
             name,
+            address: member.peer_urls.first().and_then(|url| url.parse::<Uri>().ok()?.host()?.parse().ok()),
             is_voter: !member.is_learner,
         });
     }

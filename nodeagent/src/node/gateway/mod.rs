@@ -91,6 +91,13 @@ impl NodeGateway {
         }
     }
 
+    /// The message with the whole table; `None` if that is empty.
+    #[must_use]
+    pub fn whole_table(&self) -> Option<GatewayChanges> {
+        let table = lock(&self.table);
+        (!table.is_empty()).then(|| table.whole())
+    }
+
     /// Applies each change to the gateway, and restarts it if it has exited. Calls `report` with its state after each
     /// pass. Never returns.
     pub async fn run(self: &Arc<Self>, report: impl Fn(Option<v1::NodeGateway>)) {

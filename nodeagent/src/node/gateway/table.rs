@@ -97,6 +97,17 @@ impl Table {
         true
     }
 
+    /// The message that gives an empty table this content.
+    pub fn whole(&self) -> GatewayChanges {
+        GatewayChanges {
+            rows: self.rows.clone().into_iter().collect(),
+            is_complete: true,
+            has_http: self.ports.contains(&HTTP_PORT),
+            has_https: self.ports.contains(&HTTPS_PORT),
+            ..GatewayChanges::default()
+        }
+    }
+
     /// Serializes the table, unless the current version is already saved.
     pub fn newer_than(&self, saved: u64) -> Option<Contents> {
         let is_newer = self.version != saved;

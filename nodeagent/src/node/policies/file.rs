@@ -1,7 +1,7 @@
 //! Persists the NetworkPolicies, so that the agent can restart while no API server is reachable.
 //!
 //! The file is a list of records. The first one contains all policies, and each later one a change. Each begins with
-//! its checksum. The file is not fsynced: after a reboot no pod starts before an API server has sent the policies.
+//! its checksum. The boot record syncs the file, because only its pods start after a reboot without an API server.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};

@@ -141,6 +141,12 @@ impl NodePolicies {
         let _ = tokio::task::spawn_blocking(move || this.write_file(|_| ())).await;
     }
 
+    /// Whether the node has all policies, from an API server or from its file.
+    #[must_use]
+    pub fn are_known(&self) -> bool {
+        self.state().sync_state == SyncState::Complete
+    }
+
     /// Records the API server's list of all pods of this node.
     pub fn apply_pod_snapshot(&self, pods: &[Pod]) {
         let uids: HashSet<&str> = pods.iter().map(Pod::uid).chain([GATEWAY_UID]).collect();

@@ -164,6 +164,7 @@ impl Images {
         let may_use = self.may_use(&record, &image, keys);
         match policy {
             "Never" | "IfNotPresent" if may_use => return Ok(ImageLocation::Node(record, ImageOrigin::Present)),
+            _ if may_use && self.pods.is_alone() => return Ok(ImageLocation::Node(record, ImageOrigin::Present)),
             "Never" => return Err(StepError::ImageNeedsCredentials { image }),
             _ => {}
         }

@@ -343,6 +343,11 @@ async fn prepare_volumes(context: StepContext, owner: &str) -> Result<BTreeMap<S
 }
 
 async fn fetch_tokens(context: &StepContext) -> Result<(), StepError> {
+    // The pod gets its token once there is an API server that it could call.
+    if context.host.states.is_alone() {
+        return Ok(());
+    }
+
     match context.host.tokens.fetch(&context.pod, &context.uid).await {
         Err(error) if error.allows_start() => {
             let message = "The API server cannot make tokens yet: the pod gets its own later".to_owned();

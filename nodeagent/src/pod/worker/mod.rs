@@ -221,6 +221,11 @@ impl Worker {
             .iter()
             .filter_map(|(name, observed)| self.latest_run(name, observed, status).map(|run| (name.clone(), run)))
             .collect();
+        let waiting = status.containers.iter().find_map(|view| match &view.state {
+            StateView::Waiting { reason, message } if message.is_empty() => Some(format!("{}: {reason}", view.name)),
+            StateView::Waiting { message, .. } => Some(format!("{}: {message}", view.name)),
+            _ => None,
+        });
         let images = self.images_in_use();
         let shim = &self.supervisor.shim;
         let is_stopped = shutdown::is_stopped(&self.spec, &self.observed);
@@ -231,6 +236,7 @@ impl Worker {
                 && state.is_stopped == is_stopped
                 && state.has_ended == has_ended
                 && state.runs == runs
+                && state.waiting == waiting
                 && state.images == images
                 && Arc::ptr_eq(&state.pod, &self.pod)
                 && state.shim == *shim;
@@ -242,6 +248,7 @@ impl Worker {
                     pod,
                     shim: shim.clone(),
                     runs,
+                    waiting,
                     is_known: true,
                     is_stopped,
                     has_ended,

@@ -26,7 +26,7 @@ impl Worker {
 
         self.observed.other_writer = if !must_check {
             None
-        } else if self.reports.is_from_server {
+        } else if self.reports.is_from_server || self.host.states.is_alone() {
             self.host.states.find_other(&self.uid, |other| describe_writer(&self.pod, other))
         } else {
             // A new agent may not have adopted the other pods yet.

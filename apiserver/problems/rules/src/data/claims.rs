@@ -7,8 +7,8 @@ use minipod_proto::{
     Kind, Resource,
     claims::Directory,
     data_kinds::{BackupDestination, BackupPlan, Phase},
-    v1::{PersistentVolumeClaim as Claim, Time},
-    volume_data::DataRecord,
+    v1::{Node, PersistentVolumeClaim as Claim, Time},
+    volume_data::{DataRecord, Role},
 };
 use minipod_volume_binding::host_claims::is_unused;
 
@@ -70,6 +70,7 @@ pub(super) fn find(evaluation: &mut Evaluation, claims: &[&Claim], protection: &
             find_missing_backup(evaluation, claim, &data, &plans, protection);
             find_shrinkage(evaluation, claim, &data);
             find_newer_data(evaluation, claim, &data);
+            find_superseded_data(evaluation, claim, &data);
             find_earlier_data(evaluation, claim, &data);
         }
         find_old_standby(evaluation, claim, &data, change);
@@ -155,6 +156,28 @@ fn find_newer_data(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecord
     let cause = format!(
         "the PVC has newer data on node {} in {}, which no pod gets since the restore of the datastore; copy the \
          files that you need, and then discard that copy",
+        spare.node, spare.path
+    );
+    let command = minictl(&["volume", "discard", claim.name()], claim.namespace());
+    report(evaluation, None, Problem { command, ..problem(ProblemKind::RestoreIncomplete, claim, &cause) });
+}
+
+/// A node that was away during a restore may have run the PVC's pods on its former data. With a standby copy it would
+/// not have, and the promotion's event says what is lost.
+fn find_superseded_data(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecord) {
+    if data.standby_policy().is_some() || data.spares.iter().any(|spare| data.is_newer(spare)) {
+        return;
+    }
+
+    let is_back = |node: &str| {
+        evaluation.view.get(Kind::Node, node).is_some_and(|stored| stored.as_node().is_some_and(Node::is_ready))
+    };
+    let mut set_aside = data.spares.iter().filter(|spare| spare.role == Role::SetAside && !spare.path.is_empty());
+    let Some(spare) = set_aside.find(|spare| is_back(&spare.node)) else { return };
+
+    let cause = format!(
+        "node {} was away when the PVC was restored, and has data that the backup may lack in {}; copy the files that \
+         you need, and then discard that copy",
         spare.node, spare.path
     );
     let command = minictl(&["volume", "discard", claim.name()], claim.namespace());

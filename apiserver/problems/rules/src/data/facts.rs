@@ -104,6 +104,8 @@ impl StoreFacts {
 pub struct StoreMemberFacts {
     /// Its name, or else its id or address.
     pub name: String,
+    /// The IPv4 address at which the other members call it, unless they use a name.
+    pub address: Option<std::net::Ipv4Addr>,
     /// False for a member that is still joining.
     pub is_voter: bool,
     /// Why it is unavailable.

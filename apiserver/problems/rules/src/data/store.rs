@@ -1,5 +1,7 @@
 //! Problem rules for the datastore: quorum, unavailable members, space and snapshots.
 
+use minipod_proto::{Kind, publishing::ipv4_addresses};
+
 use super::{OngoingFailure, StoreFacts, StoreMemberFacts, report};
 use crate::{
     Problem, ProblemKind, ProblemObject, Severity,
@@ -26,7 +28,15 @@ pub(super) fn find(evaluation: &mut Evaluation) {
     }
 
     if let Some(OngoingFailure { since, reason }) = absence {
-        let mut problem = problem(ProblemKind::StoreMemberDown, &reason);
+        let moved = absent(store).find_map(|(member, _)| Some((&member.name, address_change(member, evaluation)?)));
+        let cause = moved.as_ref().map_or_else(|| reason.clone(), |(_, change)| format!("{change}; {reason}"));
+        let mut problem = problem(ProblemKind::StoreMemberDown, &cause);
+        if let Some((name, _)) = moved {
+            problem.remedy = format!(
+                "run minictl token create --for=apiserver, and then minictl join TOKEN on {name}; or give that machine \
+                 its former address"
+            );
+        }
         problem.count = u32::try_from(absent(store).count()).unwrap_or(u32::MAX);
         // By default, a machine's member and node have the same name.
         let nodes = Vec::from_iter(absent(store).map(|(member, _)| ProblemObject::of_cluster("Node", &member.name)));
@@ -53,6 +63,16 @@ pub(super) fn find(evaluation: &mut Evaluation) {
 /// Whether the datastore's state blocks the cluster's background work.
 pub(super) fn blocks_background_work(store: &StoreFacts) -> bool {
     is_down(store) || store.refuses_objects
+}
+
+/// Says that a member's machine has another address now. Its node, which has the same name, still reaches the others.
+fn address_change(member: &StoreMemberFacts, evaluation: &Evaluation) -> Option<String> {
+    let known = member.address?;
+    let stored = evaluation.view.get(Kind::Node, &member.name)?;
+    let present = ipv4_addresses(stored.as_node().filter(|node| node.is_ready())?);
+
+    let first = present.first().filter(|_| !present.contains(&known))?;
+    Some(format!("machine {} now has the address {first}, but the datastore knows it as {known}", member.name))
 }
 
 fn is_down(store: &StoreFacts) -> bool {

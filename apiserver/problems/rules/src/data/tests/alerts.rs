@@ -33,7 +33,7 @@ fn broken(kind: ProblemKind) -> Option<Fixture> {
     let with_maintenance =
         |maintenance| Fixture::new([destination("", &CareRecord { cared_at: Some(ago(0)), ..maintenance })]);
     let of_operation = |kind, fields| Fixture::new([object(kind, "shop", fields)]);
-    let member = |absence| StoreMemberFacts { name: "b".into(), is_voter: true, absence };
+    let member = |absence| StoreMemberFacts { name: "b".into(), address: None, is_voter: true, absence };
     let saved = claim("a", |_| {});
     Some(match kind {
         StoreDown => of_store(StoreFacts { unreachable: failure(900), ..StoreFacts::default() }),

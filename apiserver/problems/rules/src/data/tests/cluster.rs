@@ -44,6 +44,7 @@ fn the_store_problem_reports_how_many_member_failures_are_tolerated() {
         ("", 59, false, ""),
     ] {
         let members = signs.chars().enumerate().map(|(index, sign)| StoreMemberFacts {
+            address: None,
             name: index.to_string(),
             is_voter: sign != 'l',
             absence: failure(age_s).filter(|_| sign != '+'),
