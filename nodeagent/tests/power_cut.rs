@@ -3,14 +3,19 @@
 //! disk. The test then runs again and checks the state that it finds.
 //!
 //! The test acts as the API server. It saves the reported statuses to disk some time before the cut, so at the next
-//! boot the API server's state is out of date.
+//! boot the API server's state is out of date. It is off during the first reboot, and does not answer during the second,
+//! which comes a year later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use minipod_proto::Resource;
+use minipod_proto::boot_record::{LocalStatus, STATUS_FILE};
 use minipod_proto::v1::{Pod, PodStatus};
+use nix::sys::signal::Signal;
 use sha2::{Digest as _, Sha256};
 
 use crate::support::fake_registry::{FakeRegistry, Reply, image};
@@ -24,6 +29,8 @@ const CUTS: u32 = 3;
 const LAYER_BYTES: usize = 24 << 20;
 /// The directory of everything that must survive the cuts.
 const STATE_DIR: &str = "/power";
+/// The pods that run all the time, and may start without an API server.
+const RESTARTED_ALONE: [&str; 2] = ["uid-always", "uid-users"];
 
 /// Writes a file so that it survives a power cut.
 fn write_durably(name: &str, bytes: &[u8]) {
@@ -106,6 +113,9 @@ fn a_node_recovers_from_power_cuts() {
         node.flags.push(format!("--registry-http={}", fake_registry.host));
 
         if boot > 0 {
+            if boot < CUTS {
+                check_boot_alone(&mut node, boot).await;
+            }
             check_after_boot(&mut node, &fake_registry, boot).await;
         } else {
             for pod in pods().into_values() {
@@ -149,11 +159,57 @@ async fn run_until_cut(node: &Node, fake_registry: &FakeRegistry, boot: u32) {
     saved_statuses.extend(pods().into_keys().filter_map(|uid| Some((uid.to_owned(), node.api.status(uid)?))));
     write_durably("api.json", &serde_json::to_vec(&saved_statuses).expect("JSON"));
 
+    // The boot record takes only pods that the API server knows to run.
+    for uid in ["uid-always", "uid-failing", "uid-users"] {
+        node.api.put(Pod { status: node.api.status(uid), ..pods()[uid].clone() }).await;
+    }
+    let record = node.data_dir().join("boot-record");
+    let has = |uid| {
+        std::fs::read(record.join(format!("pod_{uid}")))
+            .is_ok_and(|file| file.windows(7).any(|part| part == b"Running"))
+    };
+    until("the boot record", || RESTARTED_ALONE.into_iter().all(has)).await;
+    std::fs::File::open(&record).and_then(|dir| dir.sync_all()).expect("flush");
+
     // The pull and the running pods continue until the power fails.
     node.api.put(reader(&format!("uid-reader-{boot}"), &fake_registry.host, boot)).await;
     println!("{CUT}");
     tokio::time::sleep(Duration::from_secs(120)).await;
     panic!("the power is still on");
+}
+
+/// Starts the agent without an API server, and stops it again. Its pods run on.
+async fn check_boot_alone(node: &mut Node, boot: u32) {
+    let silent_server = TcpListener::bind("127.0.0.1:0").expect("a port");
+    node.server = Some(format!("http://{}", silent_server.local_addr().expect("an address")));
+    if boot == 1 {
+        drop(silent_server);
+    } else {
+        run("sh", &["-c", "date -s @$(($(date +%s) + 366 * 86400))"]);
+    }
+    node.start(&[]);
+
+    let status = || {
+        let file = std::fs::read(node.run_dir().join(STATUS_FILE)).unwrap_or_default();
+        serde_json::from_slice::<LocalStatus>(&file).unwrap_or_default()
+    };
+    let state_of =
+        |uid: &str| status().pods.into_iter().find(|pod| pod.name == pods()[uid].name()).map(|pod| pod.state);
+    until("the pods", || RESTARTED_ALONE.iter().all(|uid| state_of(uid).as_deref() == Some("runs"))).await;
+    assert_eq!(state_of("uid-failing").as_deref(), Some("waits for an API server: it must run only once"));
+    assert_eq!(status().notes, [""; 0]);
+
+    node.end(Signal::SIGTERM);
+    node.server = None;
+}
+
+async fn until(what: &str, is_done: impl Fn() -> bool) {
+    let poll = async {
+        while !is_done() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(WAIT_TIMEOUT, poll).await.unwrap_or_else(|_| panic!("waited in vain for {what}"));
 }
 
 /// Checks the pods after a boot. The API server knows only the saved statuses.

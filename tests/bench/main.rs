@@ -3,6 +3,7 @@
 //! JSON file.
 
 mod app_pause;
+mod boot_alone;
 mod compose;
 mod costs;
 mod density;
@@ -15,6 +16,7 @@ mod kubernetes_api;
 mod login;
 mod network;
 mod one_change;
+mod overload;
 mod pods;
 mod podstart;
 mod problems;
@@ -50,6 +52,10 @@ enum Bench {
     Podstart,
     /// Allocations, datastore transactions, system calls and processes for the creation, binding and start of a pod.
     Costs(costs::Flags),
+    /// The time until the reference app answers after a power cut, without an API server.
+    BootAlone,
+    /// An API server's memory when it is filled, and its latency during another user's heaviest requests.
+    Overload,
     /// Memory and CPU time of daemons and idle pods, compared with podman.
     Footprint,
     /// A thousand pods on one node: startup and deletion rates, and idle cost.
@@ -169,6 +175,8 @@ async fn main() -> ExitCode {
         Bench::Compose(flags) => ("compose", compose::run(&flags).await),
         Bench::Updates(flags) => ("updates", updates::run(&flags).await),
         Bench::AppPause(flags) => ("app-pause", app_pause::run(&flags).await),
+        Bench::BootAlone => ("boot-alone", boot_alone::run().await),
+        Bench::Overload => ("overload", overload::run().await),
         Bench::Login => ("login", login::run().await),
         Bench::Failover(flags) => ("failover", failover::run(&flags).await),
         Bench::Volumes(flags) => ("volumes", volumes::run(&flags).await),

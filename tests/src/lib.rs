@@ -37,6 +37,7 @@
 pub mod access;
 pub mod alert_receiver;
 pub mod app_registry;
+pub mod boot_alone;
 pub mod capture;
 pub mod cluster;
 pub mod databases;
@@ -49,6 +50,7 @@ pub mod hollow;
 pub mod kernel;
 pub mod manual;
 pub mod netns;
+pub mod overload;
 pub mod plane;
 pub mod podman;
 pub mod port;

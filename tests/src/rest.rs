@@ -15,7 +15,11 @@ pub const JSON: &str = "application/json";
 
 /// One HTTP/2 connection. Clones share it.
 #[derive(Clone)]
-pub struct RestClient(Channel);
+pub struct RestClient {
+    channel: Channel,
+    /// Sent with each request.
+    headers: http::HeaderMap,
+}
 
 impl RestClient {
     /// A connection with the credentials of `target`. It opens with the first request.
@@ -23,7 +27,18 @@ impl RestClient {
     /// # Errors
     /// When the credentials cannot be used.
     pub fn to(target: &Target) -> Result<RestClient, String> {
-        target.channel(|endpoint| endpoint.tcp_nodelay(true)).map(RestClient)
+        let channel = target.channel(|endpoint| endpoint.tcp_nodelay(true))?;
+        Ok(RestClient { channel, headers: http::HeaderMap::new() })
+    }
+
+    /// The same connection with another header.
+    ///
+    /// # Panics
+    /// When the value is not valid in a header.
+    #[must_use]
+    pub fn with_header(mut self, name: &'static str, value: &str) -> RestClient {
+        self.headers.insert(name, value.parse().expect("a header's value"));
+        self
     }
 
     /// Sends a request, and returns the response before its body has been read. `media_type` becomes the header
@@ -41,8 +56,9 @@ impl RestClient {
         let header = if method == "GET" { http::header::ACCEPT } else { http::header::CONTENT_TYPE };
         let request =
             http::Request::builder().method(method).uri(path).header(header, media_type).body(Body::new(body));
-        let request = request.map_err(|error| format!("{path}: {error}"))?;
-        let mut channel = self.0.clone();
+        let mut request = request.map_err(|error| format!("{path}: {error}"))?;
+        request.headers_mut().extend(self.headers.clone());
+        let mut channel = self.channel.clone();
         std::future::poll_fn(|context| channel.poll_ready(context)).await.map_err(|error| error.to_string())?;
         channel.call(request).await.map_err(|error| format!("{method} {path}: {error:?}"))
     }

@@ -59,7 +59,7 @@ fn etcdctl_stdout(endpoint: &str, arguments: &[&str]) -> String {
 fn a_datastore_is_inspected_saved_verified_and_restored() {
     let root = temporary();
     let mut server = Server::new(&root, "first");
-    server.start_embedded(&[]);
+    server.start_embedded(&["--store-quota=2Gi"]);
     for name in ["one", "two"] {
         server.must_apply(&root, name, "before");
     }

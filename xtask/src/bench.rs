@@ -80,6 +80,8 @@ const BENCHES: &[Bench] = &[
     Bench { name: "sidecar-release", binary: "minipod-bench", arguments: &["sidecar-release"], needs: &[] },
     Bench { name: "image-update", binary: "minipod-bench", arguments: &["image-update"], needs: &[] },
     Bench { name: "app-pause", binary: "minipod-bench", arguments: &["app-pause"], needs: &[] },
+    Bench { name: "boot-alone", binary: "minipod-bench", arguments: &["boot-alone"], needs: &[] },
+    Bench { name: "overload", binary: "minipod-bench", arguments: &["overload"], needs: &[] },
     Bench { name: "sleep", binary: "minipod-bench", arguments: &["sleep"], needs: &[] },
     Bench { name: "network", binary: "minipod-bench", arguments: &["network"], needs: &[] },
     Bench { name: "published-ports", binary: "minipod-bench", arguments: &["published-ports"], needs: &[] },
@@ -156,7 +158,7 @@ fn prepare(bench: &Bench, build: Build) -> Result<Command, String> {
     if matches!(bench.name, "kubernetes-api" | "workloads" | "whole-cluster" | "updates") {
         command.env("MINIPOD_JUDGES", kubernetes_tools::install()?);
     }
-    if matches!(bench.name, "app-pause" | "updates") {
+    if matches!(bench.name, "app-pause" | "boot-alone" | "updates") {
         images::filebox::build()?;
     }
     if matches!(bench.name, "whole-cluster" | "updates") {

@@ -45,6 +45,7 @@ pub const BASE: &[RequiredPackage] = &[
     need("e2fsprogs", "mkfs.ext4", "formats the disks of local volumes"),
     need("runc", "runc", "the runtime that containers are compared with"),
     need("binutils", "objcopy", "strips the programs of a release"),
+    need("systemd", "systemd-creds", "seals the Secrets in a node's boot record"),
     need("tzdata", "/usr/share/zoneinfo/Europe/Berlin", "the time zones of CronJobs"),
     need("ca-certificates", "/etc/ssl/certs/ca-certificates.crt", "the authorities that nodes trust"),
 ];

@@ -34,7 +34,9 @@ impl KubernetesApi {
 
         // An APIService hides the custom kinds of its group and version.
         served.retain(|one| !offers.contains_key(&one.version().api_version));
-        if let Some(document) = schema_document_at(path, accepted).filter(|_| request.method() == Method::GET) {
+        if request.method() == Method::GET
+            && let Some(document) = schema_document_at(path, accepted)
+        {
             let found = self.schema_document(document, served, request.headers()).await?;
             return found.ok_or_else(|| HttpError::path_not_found(path));
         }

@@ -114,7 +114,10 @@ impl Agent {
 
     /// Removes an ending pod from the record before the session reports its end, because its data may then move.
     pub(super) async fn forget_pod(&self, pod: &Pod) {
-        let Some(uid) = Uid::of(pod).filter(|_| !minipod_proto::claims::all_of_pod(pod).is_empty()) else { return };
+        if minipod_proto::claims::all_of_pod(pod).is_empty() {
+            return;
+        }
+        let Some(uid) = Uid::of(pod) else { return };
 
         let record = Arc::clone(&self.recorder.record);
         if let Ok(Ok(Err(error))) = timeout(DISK_TIMEOUT, spawn_blocking(move || lock(&record).forget(&uid))).await {

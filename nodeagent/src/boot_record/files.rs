@@ -88,6 +88,7 @@ impl RecordFiles {
         let stored = fs::read(&path).map_err(file_error("read", &path))?;
 
         let content = match checksum::verify(&stored) {
+            _ if !checksum::is_present(&stored) => None,
             Some(sealed) if is_secret(name) => self.key.as_ref().and_then(|key| key.decrypt(name, sealed)),
             plain => plain.map(<[u8]>::to_vec),
         };

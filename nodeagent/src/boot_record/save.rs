@@ -70,7 +70,9 @@ impl BootRecord {
         }
 
         let mut files = Vec::from_iter(inputs.routes.iter().map(|routes| (ROUTES.to_owned(), routes.encode_to_vec())));
-        if let Some(table) = inputs.gateway.as_ref().filter(|_| self.allow_secrets(inputs.scope).is_ok()) {
+        if let Some(table) = &inputs.gateway
+            && self.allow_secrets(inputs.scope).is_ok()
+        {
             files.push((GATEWAY.to_owned(), table.encode_to_vec()));
         }
         for (uid, pod) in &inputs.pods {

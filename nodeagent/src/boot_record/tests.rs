@@ -164,14 +164,17 @@ fn damage_is_named_starts_nothing_incomplete_and_is_repaired() {
         ("key", &["plain"]),
         ("gateway", &["plain", "private"]),
     ] {
-        let mut bytes = node.files()[name].clone();
-        *bytes.last_mut().expect("content") ^= 1;
-        fs::write(node.paths.boot_record().join(name), bytes).expect("written");
+        let mut flipped = node.files()[name].clone();
+        *flipped.last_mut().expect("content") ^= 1;
 
-        let loaded = node.record_on("own").load();
-        assert_eq!(started(&loaded), expected, "{name}");
-        let mut texts = loaded.waiting.iter().map(|pod| &pod.reason).chain(&loaded.notes);
-        assert!(texts.any(|text| text.contains(name)), "{name}: {:?} {:?}", loaded.waiting, loaded.notes);
+        for damaged in [Vec::new(), vec![0; flipped.len()], flipped] {
+            fs::write(node.paths.boot_record().join(name), damaged).expect("written");
+
+            let loaded = node.record_on("own").load();
+            assert_eq!(started(&loaded), expected, "{name}");
+            let mut texts = loaded.waiting.iter().map(|pod| &pod.reason).chain(&loaded.notes);
+            assert!(texts.any(|text| text.contains(name)), "{name}: {:?} {:?}", loaded.waiting, loaded.notes);
+        }
 
         record.distrust();
         node.save(&mut record, RecordScope::All);

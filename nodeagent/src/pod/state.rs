@@ -260,6 +260,7 @@ mod tests {
         let states = PodStates::default();
         let image = |number: u8| Digest::from_hash(&[number; 32]);
         let state = |is_known, number| PodState {
+            waiting: None,
             pod: Arc::default(),
             shim: None,
             runs: BTreeMap::new(),

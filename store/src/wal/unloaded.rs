@@ -57,8 +57,10 @@ impl UnloadedEntries {
     /// # Errors
     /// When its record cannot be read, or has changed since the recovery.
     pub fn load(&mut self, entry: &mut Entry, disk: &dyn Disk, dir: &Path) -> Result<usize, WalError> {
-        let is_unloaded = self.last_index.is_some_and(|last_index| entry.index <= last_index);
-        let Some(place) = self.places.get(&entry.index).filter(|_| is_unloaded) else { return Ok(0) };
+        if self.last_index.is_none_or(|last_index| entry.index > last_index) {
+            return Ok(0);
+        }
+        let Some(place) = self.places.get(&entry.index) else { return Ok(0) };
 
         if !self.read_ahead.contains_key(&entry.index) {
             // A later record may have replaced some entries of this one.

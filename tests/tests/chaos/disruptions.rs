@@ -37,6 +37,8 @@ pub enum Disruption {
     FailSyncs(String),
     /// The node loses power, but keeps its unsynced writes.
     PowerOff(String),
+    /// The node loses power, and boots while it sends and receives nothing.
+    BootAlone(String),
     /// A machine with a failing disk loses power, and with it its unsynced writes.
     PowerCut(String),
     /// A node's failing disk turns read-only. Healing reboots the node.
@@ -110,6 +112,11 @@ impl Run {
                 self.damage.down.insert(node.clone());
                 self.baseline.disturbed.insert(node.clone());
             }
+            Disruption::BootAlone(node) => {
+                self.inject(&Disruption::PowerOff(node.clone()));
+                self.inject(&Disruption::Cut(node.clone()));
+                self.restart(node);
+            }
             Disruption::PowerCut(machine) => self.cut_power(machine),
             Disruption::ReadOnlyDisk(node) => {
                 self.failing_disks[node].make_read_only();
@@ -166,10 +173,9 @@ impl Run {
             self.inject(&Disruption::PowerOff(node));
         }
 
-        let Damage { down, stopped, failed_disks, drops_packets, slow_links, tracers, .. } =
-            std::mem::take(&mut self.damage);
+        self.repair_disks();
+        let Damage { down, stopped, drops_packets, slow_links, tracers, .. } = std::mem::take(&mut self.damage);
         self.journal.note("healing");
-        failed_disks.iter().for_each(|machine| self.failing_disks[machine].reboot());
         drop(tracers);
         if drops_packets {
             network::stop_dropping_packets(self.slot());
@@ -177,6 +183,13 @@ impl Run {
         slow_links.into_iter().for_each(|link| link.remove(self.slot()));
         stopped.iter().for_each(|name| self.daemon(name).pause(false));
         down.iter().for_each(|name| self.restart(name));
+    }
+
+    /// Checks the disks that have failed, and mounts them again.
+    pub fn repair_disks(&mut self) {
+        for machine in std::mem::take(&mut self.damage.failed_disks) {
+            self.failing_disks[&machine].reboot();
+        }
     }
 
     /// Restarts a daemon, killing it first if it is running.

@@ -58,7 +58,7 @@ fn random_disruption(rng: &mut Rng, daemon: &str) -> Disruption {
             Disruption::FailSyncs(name()),
         ]);
     } else if daemon.starts_with("node") {
-        choices.push(Disruption::PowerOff(name()));
+        choices.extend([Disruption::PowerOff(name()), Disruption::BootAlone(name())]);
         choices.extend(
             [PodProcess::Supervisor, PodProcess::Pause, PodProcess::Sidecar]
                 .map(|part| Disruption::KillInKeeper(name(), part)),
@@ -126,5 +126,5 @@ fn a_seed_decides_the_rounds_of_the_mix() {
 
     let kinds: std::collections::HashSet<_> =
         rounds(1).iter().map(|(disruption, _)| std::mem::discriminant(disruption)).collect();
-    assert_eq!(kinds.len(), 12, "every kind of strike comes");
+    assert_eq!(kinds.len(), 13, "every kind of strike comes");
 }

@@ -265,7 +265,8 @@ impl Run {
 
     pub fn marks(&self, pod: &Pod) -> Vec<String> {
         let text = std::fs::read_to_string(self.marks_dir(pod).join("log")).unwrap_or_default();
-        text.lines().map(str::to_owned).collect()
+        // A power cut leaves zeros in place of the marks that were not synced.
+        text.replace('\0', "").lines().map(str::to_owned).collect()
     }
 
     /// Runs minictl until it succeeds, and returns its output.

@@ -160,3 +160,32 @@ fn a_clone_stays_out_until_it_has_its_own_name(home: &Machine<'_>, rented: &Mach
     until_reaches(home, "at-other", "at-home");
     home.until("minictl why node/rented >said; if grep 'second machine' said; then false; fi");
 }
+
+#[test]
+fn a_single_machine_needs_no_command_after_a_new_address_and_boots_without_its_server() {
+    let downloads = unpacked::downloads();
+    let network = Network::new(downloads.path());
+    let mut home = installed(&network, "home", 1);
+    home.run("minictl init");
+    home.run(
+        "minictl create secret generic pages --from-literal=index.html=sealed
+        minictl apply -f - <<END
+{apiVersion: v1, kind: Pod, metadata: {name: site}, spec: {volumes: [{name: pages, secret: {secretName: pages}}],
+  containers: [{name: main, image: nginx, command: [busybox, httpd, -f, -h, /pages],
+    ports: [{containerPort: 80, hostPort: 8080}], volumeMounts: [{name: pages, mountPath: /pages}]}]}}
+END",
+    );
+    home.until("ls /var/lib/minipod/boot-record/secret_default_pages");
+
+    home.cut_power();
+    home.boot_with_number(7);
+    home.until("minictl get nodes -o wide | grep ' Ready .*10.0.0.7'");
+    home.until("minictl exec site -- busybox wget -qO- http://127.0.0.1/ | grep sealed");
+
+    // Without the internet, the image with the tag `latest` cannot be confirmed either.
+    home.run("rm /usr/local/bin/minipod-apiserver");
+    home.cut_power();
+    home.boot();
+    home.run("ip route del default");
+    home.until("(minictl get pods 2>&1 || true) | grep 'site  *runs'");
+}

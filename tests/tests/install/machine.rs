@@ -136,6 +136,12 @@ impl<'a> Machine<'a> {
         });
     }
 
+    /// Boots with another last part of the address, as after a new DHCP lease.
+    pub fn boot_with_number(&mut self, number: u8) {
+        self.number = number;
+        self.boot();
+    }
+
     /// Waits until the machine has shut down. After `reboot` it stays off too, until [`Machine::boot`].
     pub fn until_off(&mut self) {
         until("the machine to shut down", || if self.is_off() { Ok(()) } else { Err("it runs".to_owned()) });

@@ -56,6 +56,8 @@ const HEAVY: &[(&str, &str)] = &[
     ("tests", "examples::overlap::overlap_loses_none"),
     ("tests", "filebox::the_manifests_keep"),
     ("tests", "gateway::continuity::none_of_100_000"),
+    ("tests", "memory_budget::definitions_are_refused"),
+    ("tests", "memory_budget::small_objects"),
     ("tests", "schedule_e2e::every_workload"),
     ("tests", "schedulers::ten_schedulers"),
     ("tests", "sidecars::fleet::"),

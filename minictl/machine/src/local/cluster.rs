@@ -259,10 +259,12 @@ impl LocalCluster {
         let slot = &self.slot;
         let node = machine.and_then(|index| self.options.nodes.get(index));
         let own_variables = node.into_iter().flat_map(|node| &node.environment);
+        // systemd-creds would otherwise leave a key on the machine.
+        let host_key = ("SYSTEMD_CREDENTIAL_SECRET".to_owned(), format!("{}/credential.secret", slot.data().display()));
         let mut launch = DaemonCommand {
             program: program.to_owned(),
             arguments: arguments.to_vec(),
-            environment: self.options.environment.iter().chain(own_variables).cloned().collect(),
+            environment: self.options.environment.iter().chain(own_variables).cloned().chain([host_key]).collect(),
             hidden_variables: &[],
             group: None,
             netns: machine.map(|index| slot.netns_path(index)),

@@ -1,6 +1,7 @@
 //! The chaos faults, numbered as in `docs/development/chaos.md`. Each is a function that breaks a cluster under load,
 //! and checks the expected consequences. Afterwards its test heals the cluster and checks all invariants.
 
+mod alone;
 pub mod certificates;
 mod clock;
 pub mod daemons;
@@ -82,6 +83,7 @@ faults! {
     f42_faults_behind_the_gateway: gateway::disrupt_under_load, Setup { schedulers: 1, slowness: 4, ..USUAL };
     f45_read_only_disk: claims::failing_disks::read_only_disk, ONE_SERVER;
     f46_power_cuts_lose_the_page_cache: claims::failing_disks::power_cuts, ONE_SERVER;
+    f47_boot_without_a_server: alone::boot_without_a_server, USUAL;
     #[ignore = "takes ten minutes: cargo xtask chaos outage"]
     outage: long_outage, USUAL;
 }

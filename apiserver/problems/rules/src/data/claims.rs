@@ -173,7 +173,7 @@ fn find_superseded_data(evaluation: &mut Evaluation, claim: &Claim, data: &DataR
         evaluation.view.get(Kind::Node, node).is_some_and(|stored| stored.as_node().is_some_and(Node::is_ready))
     };
     let mut set_aside = data.spares.iter().filter(|spare| spare.role == Role::SetAside && !spare.path.is_empty());
-    let Some(spare) = set_aside.find(|spare| is_back(&spare.node)) else { return };
+    let Some(spare) = set_aside.find(|spare| spare.by_restore == Some(true) && is_back(&spare.node)) else { return };
 
     let cause = format!(
         "node {} was away when the PVC was restored, and has data that the backup may lack in {}; copy the files that \

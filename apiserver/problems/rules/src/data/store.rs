@@ -71,8 +71,9 @@ fn address_change(member: &StoreMemberFacts, evaluation: &Evaluation) -> Option<
     let stored = evaluation.view.get(Kind::Node, &member.name)?;
     let present = ipv4_addresses(stored.as_node().filter(|node| node.is_ready())?);
 
-    let first = present.first().filter(|_| !present.contains(&known))?;
-    Some(format!("machine {} now has the address {first}, but the datastore knows it as {known}", member.name))
+    let first = present.first()?;
+    (!present.contains(&known))
+        .then(|| format!("machine {} now has the address {first}, but the datastore knows it as {known}", member.name))
 }
 
 fn is_down(store: &StoreFacts) -> bool {

@@ -123,6 +123,22 @@ fn a_claim_with_a_newer_copy_is_reported() {
 }
 
 #[test]
+fn data_that_a_restore_has_superseded_is_reported_when_its_node_is_back() {
+    for (node, by_restore, want) in [
+        ("b", true, "RestoreIncomplete*node b was away*in /copy*volume discard data -n shop"),
+        ("b", false, ""),
+        ("lost", true, ""),
+    ] {
+        let copy = Spare { node: node.into(), role: Role::SetAside, path: "/copy".into(), ..Spare::default() };
+        let claim = claim("a", |data| {
+            data.epoch = 1;
+            data.add_spare(Spare { by_restore: Some(by_restore), ..copy });
+        });
+        Fixture::new([claim]).lists(want);
+    }
+}
+
+#[test]
 fn a_claim_that_its_schedule_does_not_back_up_is_reported() {
     let failing = |node| claim(node, |data| data.backup_problem = "too deep".into());
     let awaiting = claim("", |data| data.awaits_restore = true);

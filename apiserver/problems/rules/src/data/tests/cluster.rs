@@ -2,7 +2,7 @@
 //! `minictl image load`). A `Site` is a host that the built-in ingress proxy serves.
 
 use minipod_cluster_images::{AVAILABLE, ClusterImage, ImageVersion, REDUNDANT};
-use minipod_proto::v1::{ClockOffset, Condition};
+use minipod_proto::v1::{ClockOffset, Condition, NodeAddress};
 
 use super::*;
 use crate::data::{
@@ -56,6 +56,30 @@ fn the_store_problem_reports_how_many_member_failures_are_tolerated() {
             Fixture::with_facts(DataFacts { store, servers: vec![server("own")], ..DataFacts::default() });
         fixture.lists(want).facts.store = StoreFacts::default();
         fixture.lists("");
+    }
+}
+
+#[test]
+fn a_member_whose_machine_has_a_new_address_is_reported_with_both() {
+    for (present, has_moved) in [("10.0.0.7", true), ("10.0.0.2", false)] {
+        let member = |name: &str, absence| StoreMemberFacts {
+            address: Some([10, 0, 0, 2].into()),
+            name: name.to_owned(),
+            is_voter: true,
+            absence,
+        };
+        let members = vec![member("a", None), member("b", failure(900)), member("c", None)];
+        let store = StoreFacts { members, ..StoreFacts::default() };
+        let mut fixture =
+            Fixture::with_facts(DataFacts { store, servers: vec![server("own")], ..DataFacts::default() });
+
+        let mut machine = node("b", NodeWarnings::default()).as_node().expect("a node").clone();
+        machine.status_mut().addresses.push(NodeAddress { address: present.to_owned(), ..NodeAddress::default() });
+        let problem = fixture.put(machine.into()).report().problems.remove(0);
+
+        let says = "machine b now has the address 10.0.0.7, but the datastore knows it as 10.0.0.2";
+        assert_eq!(problem.cause.contains(says), has_moved, "{}", problem.cause);
+        assert_eq!(problem.remedy.contains("minictl join TOKEN on b"), has_moved, "{}", problem.remedy);
     }
 }
 
