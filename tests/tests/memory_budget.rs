@@ -1,5 +1,6 @@
 //! Fills API servers that have 256 MiB in ten ways, and restarts them.
 
+use minipod_proto::Kind;
 use minipod_tests::overload::LimitedServer;
 use minipod_tests::overload::fills::{DEFINITIONS, FULL, Fill, MAPS, large_definition, map, noise, status};
 use minipod_tests::rest::JSON;
@@ -63,7 +64,12 @@ async fn definitions_are_refused_and_their_documents_are_served() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_body_with_too_many_values_is_refused() {
-    survives(Fill::ManyValues, &[200, 201, 413]).await;
+    let server = survives(Fill::ManyValues, &[200, 201, 413]).await;
+
+    let patch = format!(r#"{{"spec":{{"ports":[{}{{}}]}}}}"#, "{},".repeat(400_000));
+    let client = server.target().client().expect("a client");
+    let refusal = client.patch_object(Kind::Service, "default", "kubernetes", &patch).await.expect_err("refused");
+    assert!(refusal.to_string().contains("values, want at most"), "{refusal}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,10 +4,12 @@
 //! | file | responsibility |
 //! |---|---|
 //! | `buffers.rs` | counts large request bodies and unread responses |
+//! | `documents.rs` | finds the JSON in a gRPC request |
 //! | `heavy_work.rs` | runs requests about large objects in turns, on threads of their own |
 //! | `values.rs` | estimates the memory that a body takes when it is parsed |
 
 mod buffers;
+mod documents;
 mod heavy_work;
 mod values;
 
@@ -72,9 +74,9 @@ impl Shares {
         body: &mut Body,
     ) -> Result<Option<(SharedRequest, Bytes)>, Status> {
         let path = head.uri.path();
-        if user.node_name().is_some() || !path.starts_with("/minipod.v1.Objects/") {
+        let (None, Some(method)) = (user.node_name(), path.strip_prefix("/minipod.v1.Objects/")) else {
             return Ok(None);
-        }
+        };
 
         let mut charge = None;
         let accept = |bytes| {
@@ -86,7 +88,13 @@ impl Shares {
         let message;
         (message, *body) = first_message_if(std::mem::take(body), accept).await?;
 
-        let work_bytes = if charge.is_some() { values::work_bytes(&message) } else { 0 };
+        let mut work_bytes = 0;
+        if charge.is_some() {
+            for json in documents::json_of(method, message.clone()) {
+                self.check_values(&json).map_err(Status::resource_exhausted)?;
+            }
+            work_bytes = values::work_bytes(&message);
+        }
         Ok(Some((SharedRequest { user: Arc::clone(user), charge, work_bytes }, message)))
     }
 
@@ -114,7 +122,9 @@ impl Shares {
         let mut work_bytes = 0;
         if charge.is_some() {
             let sent = body::bytes(std::mem::take(body)).await?;
-            self.check_values(headers, &sent)?;
+            if !body::media_type(headers).ends_with("protobuf") {
+                self.check_values(&sent).map_err(|message| HttpError::new(413, "RequestEntityTooLarge", message))?;
+            }
             if announced.is_none() {
                 charge = self.charge(user, sent.len() + stored.len()).map_err(busy)?;
             }
@@ -143,14 +153,12 @@ impl Shares {
         })
     }
 
-    fn check_values(&self, headers: &HeaderMap, sent: &[u8]) -> Result<(), HttpError> {
-        let max_values = self.limits.work_bytes / values::VALUE_BYTES;
-        if body::media_type(headers).ends_with("protobuf") || values::count(sent) <= max_values {
+    fn check_values(&self, text: &[u8]) -> Result<(), String> {
+        let (found, max_values) = (values::count(text), self.limits.work_bytes / values::VALUE_BYTES);
+        if found <= max_values {
             return Ok(());
         }
-
-        let message = format!("body: want at most {max_values} values, or an API server with more memory");
-        Err(HttpError::new(413, "RequestEntityTooLarge", message))
+        Err(format!("body: found about {found} values, want at most {max_values}, or an API server with more memory"))
     }
 
     /// Runs a request's handler: a heavy one in its user's turn, and off the request threads.

@@ -60,7 +60,8 @@ pub async fn boot_without_a_server(run: &mut Run) {
 
     run.allow_lost_leases();
     run.servers[1..].to_vec().into_iter().for_each(|server| run.inject(&Disruption::Kill(server)));
-    run.inject(&Disruption::PowerOff(node.clone()));
+    run.inject(&Disruption::PowerCut(node.clone()));
+    run.repair_disks();
     run.restart(&node);
     wait::until_true("a pod to start without a quorum", || app_of(launched[1].uid()).is_some()).await;
 }
