@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use minipod_proto::Resource;
 use minipod_proto::boot_record::{LocalStatus, STATUS_FILE};
-use minipod_proto::v1::{Pod, PodStatus};
+use minipod_proto::v1::server_message::Message as ToAgent;
+use minipod_proto::v1::{NetworkRules, Pod, PodStatus};
 use nix::sys::signal::Signal;
 use sha2::{Digest as _, Sha256};
 
@@ -112,6 +113,11 @@ fn a_node_recovers_from_power_cuts() {
         let fake_registry = registry(0..=boot);
         node.flags.push(format!("--registry-http={}", fake_registry.host));
 
+        // Without the cluster's policies, no pod would start alone.
+        let policy_changes = Some(Default::default());
+        let rules = NetworkRules { policy_changes, is_complete: true, ..NetworkRules::default() };
+        node.api.put_source("rules", ToAgent::NetworkRules(rules)).await;
+
         if boot > 0 {
             if boot < CUTS {
                 check_boot_alone(&mut node, boot).await;
@@ -195,6 +201,8 @@ async fn check_boot_alone(node: &mut Node, boot: u32) {
     };
     let state_of =
         |uid: &str| status().pods.into_iter().find(|pod| pod.name == pods()[uid].name()).map(|pod| pod.state);
+    until("the node's status", || !status().pods.is_empty()).await;
+    println!("{:?}", status());
     until("the pods", || RESTARTED_ALONE.iter().all(|uid| state_of(uid).as_deref() == Some("runs"))).await;
     assert_eq!(state_of("uid-failing").as_deref(), Some("waits for an API server: it must run only once"));
     assert_eq!(status().notes, [""; 0]);

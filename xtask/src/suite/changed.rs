@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 /// commands.
 const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("apiserver/", "recovery replicas shutdown workloads"),
-    ("apiserver/auth/", "logins secrets"),
+    ("apiserver/auth/", "logins memory_budget secrets"),
     ("apiserver/binding/", "gangs_and_preemption schedulers"),
     ("apiserver/cache/", "costs recovery replicas schedulers"),
     ("apiserver/controllers/", "workloads sidecars sleep rollouts"),
@@ -30,7 +30,7 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("apiserver/problems/", "broken_links check diagnosis_agreement kubectl rollouts"),
     ("apiserver/runtime/", "replicas workloads"),
     ("apiserver/src/tasks/snapshots/", "secrets store store_snapshots"),
-    ("apiserver/storage/", "recovery secrets secure_etcd upgrade"),
+    ("apiserver/storage/", "memory_budget recovery secrets secure_etcd upgrade"),
     ("apiserver/tunnels/", "access rollouts replicas"),
     ("apiserver/volumes/", "volume_data app_move_faults lost_claims storage"),
     ("apiserver/write/", "bad_input costs gangs_and_preemption kubectl resize schedulers"),
@@ -74,6 +74,7 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("nodeagent/gateway/", "gateway"),
     ("nodeagent/image/src/cluster/", "cluster_images"),
     ("nodeagent/network/", "blocked_pods closed costs encryption local_network sleep workloads"),
+    ("nodeagent/src/boot_record/", "boot_alone"),
     ("nodeagent/src/migrate/", "upgrade"),
     ("nodeagent/src/volume_data/", "volume_data"),
     ("nodeagent/storage/", "storage"),
