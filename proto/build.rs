@@ -195,6 +195,7 @@ const BOXED: &[&str] = &[
     "EphemeralContainer.startupProbe",
     "EphemeralContainer.lifecycle",
     "EphemeralContainer.securityContext",
+    "EnvVar.valueFrom",
     "PodSpec.additions",
     "PodSpec.affinity",
     "PodSpec.dnsConfig",

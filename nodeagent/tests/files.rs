@@ -171,7 +171,7 @@ fn an_init_container_provides_environment_variables_through_a_file() {
             let file =
                 FileKeySelector { volume_name: "v".into(), path: "app.env".into(), key: "KEY".into(), optional: None };
             let source = EnvVarSource { file_key_ref: Some(file), ..EnvVarSource::default() };
-            let variable = EnvVar { name: "FOUND".into(), value_from: Some(source), ..EnvVar::default() };
+            let variable = EnvVar { name: "FOUND".into(), value_from: Some(Box::new(source)), ..EnvVar::default() };
             pod.spec_mut().containers.last_mut().expect("app").env.push(variable);
         }
         for pod in [late, escaping] {

@@ -528,7 +528,7 @@ fn a_container_waits_for_the_values_of_its_environment() {
         let uid = "uid-waits";
         let mut waits = scripts(uid, "Never", 1, &[("a:app", "echo got $PASS")]);
         let source = SecretKeySelector { name: "late".into(), key: "pass".into(), optional: None };
-        let value_from = Some(EnvVarSource { secret_key_ref: Some(source), ..EnvVarSource::default() });
+        let value_from = Some(Box::new(EnvVarSource { secret_key_ref: Some(source), ..EnvVarSource::default() }));
         waits.spec_mut().containers[0].env = vec![EnvVar { name: "PASS".into(), value_from, ..EnvVar::default() }];
         node.api.put(waits).await;
 

@@ -102,6 +102,13 @@ async fn two_nodes_boot_with_their_names_policies_and_sites_and_minictl_shows_th
     let row = |name: &str| shown.lines().find(|line| line.contains(name)).unwrap_or_default();
     assert!(row(" site-").ends_with("runs") && row(" report-").ends_with("it must run only once"), "{shown}");
 
+    // A pod that started now would have no nameserver for the rest of its life.
+    cluster.local.power_off("b").expect("switched off");
+    fs::write(cluster.local.names().node_data_dir(1).join("network-rules"), "").expect("written");
+    cluster.local.restart("b").expect("switched on");
+    let status = wait::blocking("the node's status", || local_status(&cluster, 1));
+    assert!(status.pods.iter().all(|pod| pod.state.ends_with("its copy of the Services")), "{status:?}");
+
     // The pod gets its token afterwards, and a node that opts out or is removed keeps nothing.
     restart_servers(&mut cluster);
     wait::blocking("a token", || {

@@ -1,10 +1,12 @@
 //! Fills API servers that have 256 MiB in ten ways, and restarts them.
 
+use minipod_client::Query;
 use minipod_proto::Kind;
 use minipod_tests::overload::LimitedServer;
 use minipod_tests::overload::fills::{DEFINITIONS, FULL, Fill, MAPS, large_definition, map, noise, status};
 use minipod_tests::rest::JSON;
 use minipod_tests::wait;
+use serde_json::json;
 
 /// `expected` are all statuses that must occur. Only "too many requests" may come besides.
 async fn survives(fill: Fill, expected: &[u16]) -> LimitedServer {
@@ -48,7 +50,54 @@ async fn small_objects_are_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn secrets_are_refused() {
-    survives(Fill::Secrets, &[201, FULL]).await;
+    let mut server = survives(Fill::Secrets, &[201, FULL]).await;
+
+    let client = server.target().client().expect("a client");
+    let listed = client.list_objects(Kind::Secret, &Query::namespace("default")).await;
+    server.assert_alive("after a list in pages");
+    assert!(listed.expect("the Secrets").items.len() > 30);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_can_be_deleted_after_the_memory_was_halved() {
+    let mut server = LimitedServer::start(256).await;
+    let held = r#"{"metadata": {"name": "held", "finalizers": ["example.com/hold"]}}"#;
+    assert_eq!(status(&server.client(), "POST", MAPS, JSON, held).await, 201);
+    Fill::LargeObjects.run(&server).await;
+    server.restart_with(128).await;
+
+    let (client, path) = (server.client(), format!("{MAPS}/held"));
+    let patch = async |patch| status(&client, "PATCH", &path, "application/merge-patch+json", patch).await;
+    assert_eq!(patch(r#"{"metadata": {"labels": {"a": "b"}}}"#).await, 200);
+    assert_eq!(status(&client, "DELETE", &path, JSON, "").await, 200);
+    assert_eq!(patch(r#"{"metadata": {"finalizers": null}}"#).await, 200);
+    assert_eq!(status(&client, "DELETE", MAPS, JSON, "").await, 200);
+    server.assert_alive("after the deletions");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deployment_gets_no_more_pods_than_the_memory_holds() {
+    let mut server = LimitedServer::start(256).await;
+    let variables = Vec::from_iter((0..200).map(|number| json!({"name": format!("V{number}"), "value": "v"})));
+    let spec = json!({"containers": [{"name": "app", "image": "app", "env": variables}]});
+    let template = json!({"metadata": {"labels": {"app": "many"}}, "spec": spec});
+    let spec = json!({"replicas": 50_000, "selector": {"matchLabels": {"app": "many"}}, "template": template});
+    let deployment = json!({"metadata": {"name": "many"}, "spec": spec}).to_string();
+    let path = "/apis/apps/v1/namespaces/default/deployments";
+    assert_eq!(status(&server.client(), "POST", path, JSON, &deployment).await, 201);
+
+    for when in ["with many pods", "after its restart"] {
+        let client = server.client();
+        wait::until("a refusal", || {
+            server.assert_alive(when);
+            async {
+                let (_, shown) = client.send("GET", path, JSON, String::new()).await?;
+                String::from_utf8_lossy(&shown).contains("no room for more").then_some(()).ok_or("none".to_owned())
+            }
+        })
+        .await;
+        server.restart().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

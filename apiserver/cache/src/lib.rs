@@ -194,6 +194,16 @@ pub struct Limits {
     pub decoded: usize,
     /// The maximum stored size of those objects. Decoded, they take up to ten times as much.
     pub decoded_bytes: usize,
+    /// The estimated memory for all pods in decoded form, because a controller may read them all at once.
+    pub pods_bytes: usize,
+}
+
+/// How many objects of these stored sizes to read or delete at a time: `max_count` small ones, or a few large ones.
+pub fn batch_size(sizes: impl IntoIterator<Item = usize>, max_count: usize) -> usize {
+    const BATCH_BYTES: usize = 2 << 20;
+
+    let largest = sizes.into_iter().max().unwrap_or(0).max(1);
+    (BATCH_BYTES / largest).clamp(1, max_count)
 }
 
 impl Default for Limits {
@@ -208,6 +218,7 @@ impl Default for Limits {
             unpaused_events: 16,
             decoded: 1_024,
             decoded_bytes: 32 << 20,
+            pods_bytes: usize::MAX,
         }
     }
 }
@@ -394,6 +405,19 @@ impl Cache {
     /// One object.
     pub fn get(&self, kind: Kind, key: &str) -> Option<Arc<CachedObject>> {
         self.read().kind(kind).objects.get(key).cloned()
+    }
+
+    /// Whether the pods are within [`Limits::pods_bytes`].
+    pub fn has_room_for_pods(&self) -> bool {
+        let state = self.read();
+        state.pods_bytes < state.limits.pods_bytes
+    }
+
+    /// The stored sizes of the first objects whose keys come after `key`.
+    pub fn sizes_after(&self, kind: Kind, key: &str, count: usize) -> Vec<usize> {
+        let state = self.read();
+        let later = state.kind(kind).objects.range::<str, _>((Bound::Excluded(key), Bound::Unbounded));
+        later.take(count).map(|(_, entry)| entry.inner.len()).collect()
     }
 
     /// The number of objects of a kind.

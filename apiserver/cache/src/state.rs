@@ -39,6 +39,9 @@ use crate::{
     watcher::{self, Delivery, WatchSender, WatchTermination},
 };
 
+/// The memory of a decoded pod without content, with its index entries.
+const POD_BYTES: usize = 8 << 10;
+
 /// The objects of one kind, and the watchers of that kind.
 #[derive(Default)]
 pub(super) struct KindState {
@@ -72,6 +75,8 @@ pub(super) struct CacheState {
     decoded: VecDeque<(Kind, Weak<CachedObject>, usize)>,
     /// The sum of those sizes.
     decoded_bytes: usize,
+    /// The [memory](Limits::pods_bytes) that all pods take when they are decoded.
+    pub pods_bytes: usize,
     /// Names of the nodes that have a `NoExecute` taint or are marked unreachable.
     pub evicting_nodes: BTreeSet<String>,
     /// When this server last saw each unreachable node recover.
@@ -531,6 +536,9 @@ impl CacheState {
         self.kinds[kind as usize].groups.change(key, old, new);
         if kind == Kind::Node {
             self.index_node(key, before, after);
+        } else if kind == Kind::Pod {
+            let [old, new] = [before, after].map(|pod| pod.map_or(0, |pod| POD_BYTES + 10 * pod.inner.len()));
+            self.pods_bytes = (self.pods_bytes + new).saturating_sub(old);
         }
 
         let old = before.map_or("", CachedObject::node);

@@ -7,8 +7,13 @@ use minipod_proto::{
     annotation_record::RecordError,
     v1::{Object, ObjectMeta, OwnerReference, Time},
 };
+use prost::Message as _;
 
 use crate::node_queries::NodeQuery;
+
+/// The encoded size of the pods that one plan creates, because writing one takes a hundred times that. The next plan does
+/// the rest.
+const CREATED_BYTES: usize = 384 << 10;
 
 /// The object that a write concerns. The write fails if the object with this key has a different uid by then.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -155,7 +160,14 @@ impl ControllerPlan {
 
     /// Creates pods, with one event for all of them. One event for each pod would displace the events of other objects.
     pub fn create_pods(&mut self, pods: impl IntoIterator<Item = Object>, why: &str) {
-        let pods: Vec<Object> = pods.into_iter().collect();
+        let mut bytes = 0;
+        let fits = |pod: &Object| {
+            let has_room = bytes < CREATED_BYTES;
+            bytes += pod.encoded_len();
+            has_room
+        };
+
+        let pods: Vec<Object> = pods.into_iter().take_while(fits).collect();
         self.record_event("SuccessfulCreate", "created", pods.iter(), why);
         self.writes.extend(pods.into_iter().map(PlannedWrite::Create));
     }

@@ -122,9 +122,13 @@ impl KubernetesApi {
             return Ok(encoding.format.respond(200, &scope, object, self.chain.registry.now()));
         }
 
-        let list = self.select(&scope, &call).await?;
+        let mut list = self.select(&scope, &call).await?;
+        // A deletion decodes the cache's entry, which the response must not keep.
+        list.items.iter_mut().for_each(|entry| *entry = entry.undecoded().into());
+
         let keys: Vec<String> = list.items.iter().map(|entry| entry.key.clone()).collect();
-        for some in keys.chunks(DELETIONS_AT_ONCE) {
+        let sizes = list.items.iter().map(|entry| entry.inner.len());
+        for some in keys.chunks(minipod_apiserver_cache::batch_size(sizes, DELETIONS_AT_ONCE)) {
             let deletions = some.iter().map(|key| self.chain.delete(&request, key, &deletion));
             let mut errors = futures_util::future::join_all(deletions).await.into_iter().filter_map(Result::err);
             if let Some(error) = errors.find(|error| !matches!(error, ApiError::NotFound { .. })) {

@@ -41,6 +41,7 @@ impl MemoryBudget {
             history_bytes: ample.history_bytes.min(self.part(32)),
             queue_bytes: ample.queue_bytes.min(self.part(64)),
             decoded_bytes: ample.decoded_bytes.min(self.part(128)),
+            pods_bytes: self.part(4),
             ..ample
         }
     }

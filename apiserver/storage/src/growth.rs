@@ -1,7 +1,10 @@
 //! Keeps the embedded datastore within its quota between two polls of its members, because a client can write the whole
 //! quota in less time. The history is compacted early, and then growth is refused.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{
+    OnceLock,
+    atomic::{AtomicU64, Ordering},
+};
 
 use crate::{ADVICE, Storage, error::ApiError, space::StoreSpace};
 
@@ -22,6 +25,8 @@ pub enum Growth {
 struct Usage {
     used_bytes: u64,
     quota_bytes: u64,
+    /// The size when this server started. It is above the quota if that was lowered.
+    first_bytes: u64,
 }
 
 impl Usage {
@@ -37,7 +42,7 @@ impl Usage {
     fn allows(self, growth: Growth) -> bool {
         match growth {
             Growth::Bytes(0) => true,
-            Growth::Bytes(..=SMALL_GROWTH_BYTES) => !self.is_above(110),
+            Growth::Bytes(..=SMALL_GROWTH_BYTES) => self.used_bytes < self.quota_bytes.max(self.first_bytes) / 10 * 11,
             Growth::Object | Growth::Bytes(_) => !self.is_above(95),
         }
     }
@@ -50,6 +55,8 @@ pub(crate) struct EarlyCompaction {
     revision: tokio::sync::Mutex<i64>,
     /// The datastore's smallest size since then.
     compacted_bytes: AtomicU64,
+    /// Its size before the first write.
+    first_bytes: OnceLock<u64>,
 }
 
 impl Storage {
@@ -57,7 +64,11 @@ impl Storage {
     fn usage(&self) -> Option<Usage> {
         let (used_bytes, own_quota) = self.embedded.as_ref()?.usage();
         let quota_bytes = [own_quota, self.space.smallest_quota()].into_iter().filter(|quota| *quota > 0).min()?;
-        Some(Usage { used_bytes, quota_bytes })
+        Some(Usage {
+            used_bytes,
+            quota_bytes,
+            first_bytes: *self.early_compaction.first_bytes.get_or_init(|| used_bytes),
+        })
     }
 
     /// Compacts the history if it has grown too much. Each write waits for that.
@@ -109,7 +120,7 @@ impl Storage {
         self.compact_if(|usage| !usage.allows(growth)).await;
 
         let refusal = match self.usage() {
-            Some(usage @ Usage { used_bytes, quota_bytes }) if !usage.allows(growth) => {
+            Some(usage @ Usage { used_bytes, quota_bytes, .. }) if !usage.allows(growth) => {
                 StoreSpace::Scarce { advice: ADVICE, used_bytes, quota_bytes }.refusal()
             }
             _ if !is_large => None,
@@ -125,7 +136,7 @@ mod tests {
     use super::*;
 
     fn at(percent: u64) -> Usage {
-        Usage { used_bytes: percent * 1_000, quota_bytes: 100_000 }
+        Usage { used_bytes: percent * 1_000, quota_bytes: 100_000, first_bytes: 0 }
     }
 
     #[test]
@@ -139,6 +150,7 @@ mod tests {
             assert!(!at(last_percent + 1).allows(growth), "{growth:?}");
         }
         assert!(at(200).allows(Growth::Bytes(0)));
+        assert!(Usage { first_bytes: 200_000, ..at(200) }.allows(Growth::Bytes(SMALL_GROWTH_BYTES)));
     }
 
     #[test]

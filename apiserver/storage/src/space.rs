@@ -149,7 +149,7 @@ impl SpaceMonitor {
 
 fn amount(bytes: u64) -> String {
     // Large amounts are rounded down to mebibytes, so that they stay readable.
-    let rounded = if bytes >= 1 << 24 { bytes >> 20 << 20 } else { bytes };
+    let rounded = if bytes >= 1 << 20 { bytes >> 20 << 20 } else { bytes };
     Quantity::from_size(rounded).to_string()
 }
 

@@ -109,6 +109,8 @@ impl Agent {
         let address = self.host.network.now().and_then(|network| network.address(&uid.0));
         if !self.host.policies.are_known() {
             Some("the node has lost its copy of the NetworkPolicies")
+        } else if !self.host.services.are_known() {
+            Some("the node has lost its copy of the Services")
         } else if !pod.spec().host_network && address.is_none_or(|own| own.to_string() != pod.status().pod_ip) {
             Some("the node has lost the record of its address")
         } else {
@@ -147,7 +149,11 @@ impl Agent {
             |name: &String| Some((name.clone(), self.host.paths.log_file(pod, uid, name, runs.get(name)?.attempt)));
 
         let state = match waiting {
-            Some(reason) => format!("does not run: {reason}"),
+            Some(reason) => match self.host.outbox.unsent_warning(uid) {
+                Some(warning) => format!("does not run: {reason}; its last warning: {warning}"),
+                None => format!("does not run: {reason}"),
+            },
+            None if runs.is_empty() => "starts".to_owned(),
             None if runs.values().any(|run| run.running) => "runs".to_owned(),
             None => "has stopped".to_owned(),
         };

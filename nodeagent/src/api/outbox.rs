@@ -117,6 +117,14 @@ impl Outbox {
         self.changed.notify_one();
     }
 
+    /// The message of a pod's newest warning that is not sent yet.
+    #[must_use]
+    pub fn unsent_warning(&self, uid: &Uid) -> Option<String> {
+        let inner = lock(&self.inner);
+        let newest = inner.events.iter().rfind(|event| event.uid == uid.0 && event.r#type == "Warning");
+        newest.map(|event| event.message.clone())
+    }
+
     /// Adds a request to wake a workload.
     pub fn wake(&self, request: WakeRequest) {
         let mut inner = lock(&self.inner);

@@ -4,6 +4,8 @@
 use minipod_proto::references::Reference;
 use minipod_proto::v1::Pod;
 use minipod_proto::{Phase, node_loss};
+use minipod_volume_binding::host_claims::is_shared_by;
+use minipod_volume_binding::writers::{Storage, written_by};
 
 use crate::api::sources::{CLAIM_DISK_BYTES, CLAIM_LOCKED, CLAIM_UNREADABLE, KnownObjects};
 use crate::volumes::external::is_external;
@@ -24,6 +26,14 @@ pub(super) fn wait_reason(pod: &Pod, sources: &KnownObjects) -> Option<String> {
     let find = |reference: &Reference| sources.get(reference).cloned();
     if let Some(volume) = spec.volumes.iter().find(|volume| is_external(pod, volume, find)) {
         return Some(format!("only the cluster knows who may use its volume {}", volume.name));
+    }
+
+    let shared = written_by(pod).find_map(|(_, storage)| match storage {
+        Storage::HostPath(path) if is_shared_by(pod, path) => Some(path),
+        Storage::HostPath(_) | Storage::Claim(_) => None,
+    });
+    if let Some(path) = shared {
+        return Some(format!("a pod on another node may write to the shared path {path}"));
     }
 
     sources.iter().find_map(|(reference, content)| {

@@ -85,6 +85,11 @@ fn a_pod_waits_if_it_may_have_moved_or_must_run_once() {
     let with_claim = pod("a", json!({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]}));
     let mut movable = pod("a", json!({}));
     node_loss::require_lease(&mut movable, Time::default());
+    let mounts = json!([{"name": "app", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}]);
+    let own_path =
+        pod("a", json!({"volumes": [{"name": "v", "hostPath": {"path": "/mnt/nas"}}], "containers": mounts}));
+    let mut shared_path = own_path.clone();
+    shared_path.meta_mut().annotations.insert("minipod.dev/shared-host-paths".to_owned(), "/mnt".to_owned());
     let pending = Pod { status: None, ..pod("a", json!({})) };
 
     for (pod, claim_key, reason) in [
@@ -100,6 +105,8 @@ fn a_pod_waits_if_it_may_have_moved_or_must_run_once() {
         ),
         (pod("a", json!({"restartPolicy": "Never"})), CLAIM_UID, Some("once")),
         (pod("a", json!({"restartPolicy": "OnFailure"})), CLAIM_UID, Some("once")),
+        (own_path, CLAIM_UID, None),
+        (shared_path, CLAIM_UID, Some("shared path /mnt/nas")),
         (movable, CLAIM_UID, Some("failover")),
         (pending, CLAIM_UID, Some("not started")),
     ] {

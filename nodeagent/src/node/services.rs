@@ -233,6 +233,12 @@ impl NodeServices {
         self.is_file_frozen.store(true, Ordering::Relaxed);
     }
 
+    /// Whether the node has the Services, from an API server or from its file. Without them it has no DNS server.
+    #[must_use]
+    pub fn are_known(&self) -> bool {
+        lock(&self.known).is_some()
+    }
+
     /// The node's labels as an API server has sent them. Empty until then.
     #[must_use]
     pub fn labels(&self) -> BTreeMap<String, String> {

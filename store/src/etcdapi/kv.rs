@@ -149,6 +149,12 @@ pub(super) fn malformed(malformed: DecodeError) -> Status {
     Status::internal(format!("grpc: error unmarshalling request: {malformed}"))
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Quota {
+    Applies,
+    IsKeptByCaller,
+}
+
 impl<R: Replicator> EtcdApi<R> {
     async fn range(&self, metadata: &MetadataMap, body: &Bytes) -> Result<EncodedResponse, Status> {
         let range = Range::decode(body).map_err(malformed)?;
@@ -181,7 +187,7 @@ impl<R: Replicator> EtcdApi<R> {
     async fn put(&self, metadata: &MetadataMap, body: &Bytes) -> Result<EncodedResponse, Status> {
         self.admit(metadata)?;
         check::put(&Put::decode(body).map_err(malformed)?)?;
-        self.check_quota(body.len(), 0).await?;
+        self.check_quota(body.len()).await?;
         self.change(CommandKind::Put, body).await
     }
 
@@ -193,20 +199,20 @@ impl<R: Replicator> EtcdApi<R> {
 
     async fn txn(&self, metadata: &MetadataMap, body: &Bytes) -> Result<EncodedResponse, Status> {
         self.admit(metadata)?;
-        let (revision, response) = self.transaction(body, 0).await?;
+        let (revision, response) = self.transaction(body, Quota::Applies).await?;
         Ok(self.reply(revision, response))
     }
 
     /// Executes a `TxnRequest` for a caller in the same process, without gRPC. Returns the revision for the response's
     /// header, and the response without the header.
     ///
-    /// That caller stops growing by itself. It may exceed the quota by a quarter, because its deletions take writes.
+    /// That caller stops growing by itself. It may exceed the quota, because its deletions take writes.
     pub(crate) async fn transact(&self, body: &Bytes) -> Result<(i64, Bytes), Status> {
         self.admit(&MetadataMap::new())?;
-        self.transaction(body, self.config.quota_bytes / 4).await
+        self.transaction(body, Quota::IsKeptByCaller).await
     }
 
-    async fn transaction(&self, body: &Bytes, overdraft_bytes: u64) -> Result<(i64, Bytes), Status> {
+    async fn transaction(&self, body: &Bytes, quota: Quota) -> Result<(i64, Bytes), Status> {
         let (is_read_only, serializable, puts) = {
             let txn = Txn::decode(body).map_err(malformed)?;
             check::txn(&txn, self.config.max_txn_ops)?;
@@ -214,8 +220,8 @@ impl<R: Replicator> EtcdApi<R> {
         };
 
         if !is_read_only {
-            if puts {
-                self.check_quota(body.len(), overdraft_bytes).await?;
+            if puts && quota == Quota::Applies {
+                self.check_quota(body.len()).await?;
             }
             return self.changed(CommandKind::Txn, body).await;
         }

@@ -273,9 +273,9 @@ impl<R: Replicator> EtcdApi<R> {
     }
 
     /// Rejects a request that would exceed the quota by adding `more_bytes`, and then raises the NOSPACE alarm.
-    async fn check_quota(&self, more_bytes: usize, overdraft_bytes: u64) -> Result<(), Status> {
+    async fn check_quota(&self, more_bytes: usize) -> Result<(), Status> {
         let quota = self.config.quota_bytes;
-        if quota == 0 || self.shared.bytes() + more_bytes as u64 <= quota + overdraft_bytes {
+        if quota == 0 || self.shared.bytes() + more_bytes as u64 <= quota {
             return Ok(());
         }
 

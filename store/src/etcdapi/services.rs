@@ -73,7 +73,7 @@ grpc_service! {
 impl<R: Replicator> LeaseService<R> {
     async fn lease_grant(&self, request: Request<PbLeaseGrantRequest>) -> RpcResult<PbLeaseGrantResponse> {
         self.0.admit(request.metadata())?;
-        self.0.check_quota(0, 0).await?;
+        self.0.check_quota(0).await?;
         let PbLeaseGrantRequest { ttl, id } = request.into_inner();
         let id = if id == 0 { random_id() } else { id };
         let (revision, body) = self.0.propose_numbers(CommandKind::LeaseGrant, [id, ttl]).await?;

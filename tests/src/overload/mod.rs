@@ -18,6 +18,8 @@ use crate::wait;
 pub struct LimitedServer {
     dir: TempDir,
     cgroup: PathBuf,
+    /// The name of the cgroup's file with the memory limit.
+    limit_file: &'static str,
     port: u16,
     process: Option<Child>,
 }
@@ -29,20 +31,29 @@ impl LimitedServer {
         // A tmpfs would count as the server's memory.
         let dir = tempfile::Builder::new().prefix("minipod-limited-").tempdir_in("/var/tmp").expect("a directory");
         let v1 = Path::new("/sys/fs/cgroup/memory");
-        let (root, limit, swap) = match v1.is_dir() {
+        let (root, limit_file, swap) = match v1.is_dir() {
             true => (v1, "memory.limit_in_bytes", "memory.swappiness"),
             false => (Path::new("/sys/fs/cgroup"), "memory.max", "memory.swap.max"),
         };
 
         let cgroup = root.join(dir.path().file_name().expect("a name"));
         fs::create_dir(&cgroup).expect("a cgroup");
-        let mut server = LimitedServer { dir, cgroup, port: free_port(), process: None };
-        fs::write(server.cgroup.join(limit), (limit_mib << 20).to_string()).expect("a memory limit");
+        let mut server = LimitedServer { dir, cgroup, limit_file, port: free_port(), process: None };
         // A kernel without swap accounting lacks this file.
         let _ = fs::write(server.cgroup.join(swap), "0");
 
-        server.restart().await;
+        server.restart_with(limit_mib).await;
         server
+    }
+
+    /// As [`LimitedServer::restart`], with another limit.
+    ///
+    /// # Panics
+    /// When the server exits.
+    pub async fn restart_with(&mut self, limit_mib: u64) {
+        self.kill();
+        fs::write(self.cgroup.join(self.limit_file), (limit_mib << 20).to_string()).expect("a memory limit");
+        self.restart().await;
     }
 
     /// Kills the server, starts it again, and waits until it serves.

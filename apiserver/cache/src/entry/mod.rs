@@ -120,7 +120,8 @@ impl CachedObject {
     }
 
     /// A copy that holds only the encoded bytes until `object` is first used.
-    pub(crate) fn undecoded(&self) -> CachedObject {
+    #[must_use]
+    pub fn undecoded(&self) -> CachedObject {
         self.at_revision(self.revision)
     }
 

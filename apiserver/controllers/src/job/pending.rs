@@ -159,7 +159,7 @@ fn with_index(mut pod: Pod, job: &StoredJob, index: i64, failures: Option<i64>) 
     meta.annotations.extend(failures.map(|failures| (INDEX_FAILURES.to_owned(), failures.to_string())));
     let field = ObjectFieldSelector { field_path: format!("metadata.labels['{INDEX}']"), ..Default::default() };
     let source = EnvVarSource { field_ref: Some(field), ..EnvVarSource::default() };
-    let variable = EnvVar { name: INDEX_VARIABLE.to_owned(), value_from: Some(source), ..EnvVar::default() };
+    let variable = EnvVar { name: INDEX_VARIABLE.to_owned(), value_from: Some(Box::new(source)), ..EnvVar::default() };
     let spec = pod.spec_mut();
     spec.hostname = name_with_suffix(job.name(), &index.to_string(), 63);
     for container in spec.containers.iter_mut().chain(&mut spec.init_containers) {

@@ -74,7 +74,8 @@ fn of_other(seen: &ObservedReplica, before: &[ApiServerFacts], now: Time) -> Api
     });
 
     let arrived_ms = now.unix_ms() - i64::try_from(seen.at.elapsed().as_millis()).unwrap_or(0);
-    let ahead_seconds = seen.written_ms.saturating_sub(arrived_ms) / 1_000;
+    // A record without a time says nothing about the clock.
+    let ahead_seconds = if seen.written_ms == 0 { 0 } else { seen.written_ms.saturating_sub(arrived_ms) / 1_000 };
     let address = name(&seen.secure, &seen.relay);
     let known = before.iter().find(|server| server.address == address).and_then(|server| server.clock);
     let scrub = seen.scrub.clone();

@@ -173,7 +173,9 @@ async fn delete_contents(chain: &WriteChain, kind: Kind, marked: &CachedObject) 
             let resource = chain.extensions.resource_of(entry.object.stored_kind(), &entry.key);
             chain.delete_entry(WriteRequest::by_controller(Operation::Delete, resource), entry)
         };
-        let results: Vec<_> = stream::iter(next).map(delete).buffer_unordered(CONCURRENT_DELETIONS).collect().await;
+        let at_once =
+            minipod_apiserver_cache::batch_size(next.iter().map(|entry| entry.inner.len()), CONCURRENT_DELETIONS);
+        let results: Vec<_> = stream::iter(next).map(delete).buffer_unordered(at_once).collect().await;
         // The same errors must give the same status, in whichever order they come.
         if let Some(error) = results.into_iter().filter_map(Result::err).min_by_key(ToString::to_string) {
             return Err(error);

@@ -63,11 +63,24 @@ impl<'a> Admission<'a> {
         })
     }
 
+    /// Checks that the datastore and this server's memory have room for the write.
+    async fn check_room(&self, old: Option<&Object>, new: &Object) -> Result<(), ApiError> {
+        let registry = &self.chain.registry;
+        if old.is_none() && new.as_pod().is_some() && !registry.cache.has_room_for_pods() {
+            return Err(ApiError::StoreFull(format!(
+                "the API server's memory has no room for more than these {} pods: delete finished ones, lower the \
+                 replicas, or restart the API server with more memory",
+                registry.cache.count(Kind::Pod)
+            )));
+        }
+        registry.storage.admit(|| growth(old, new, self.request.origin)).await
+    }
+
     /// Turns `new`, the object as it was sent, into the object to store. `old` is the stored object of an update. Both
     /// have the request's API version at first.
     pub async fn run_steps(&mut self, old: Option<&Object>, new: &mut Object) -> Result<(), ApiError> {
         if steps::of(self.request).any(|step| step == Step::StoreSpace) {
-            self.chain.registry.storage.admit(|| growth(old, new, self.request.origin)).await?;
+            self.check_room(old, new).await?;
         }
 
         let old = old.cloned().map(ObjectDraft::from);
@@ -440,6 +453,8 @@ fn merge_results(first: Result<(), ApiError>, second: Result<(), ApiError>) -> R
 /// Controllers and the server itself must be able to record what they do, such as the end of a backup.
 fn growth(old: Option<&Object>, new: &Object, origin: Origin) -> Growth {
     match old {
+        // A user may want a backup before deleting anything.
+        None if new.kind_of() == Some(Kind::BackupPlan) => Growth::Bytes(1),
         None => Growth::Object,
         Some(old) if origin == Origin::Client => Growth::Bytes(new.encoded_len().saturating_sub(old.encoded_len())),
         Some(_) => Growth::Bytes(0),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use minipod_apiserver_cache::{
-    Filter, Subscription,
+    Filter, Subscription, batch_size,
     entry::CachedObject,
     wire::{self, EncodedList},
 };
@@ -13,7 +13,7 @@ use minipod_proto::{Kind, names, v1::ListRequest};
 use super::Registry;
 
 /// Number of objects in one datastore read, for the later pages of a list.
-const READ_AT_ONCE: i64 = 500;
+const READ_AT_ONCE: usize = 500;
 
 impl Registry {
     /// One page of a list, with at most `max_bytes`. It ignores the kind, the namespace and the selectors of `request`.
@@ -83,8 +83,10 @@ impl Registry {
 
         let end = storage::prefix_end(&prefix);
         let mut from = storage::after(&store_key);
+        let mut previous = if last_key.is_empty() { filter.prefix() } else { last_key.to_owned() };
         loop {
-            let read = self.storage.page(from, end.clone(), READ_AT_ONCE, revision).await;
+            let count = batch_size(self.cache.sizes_after(kind, &previous, READ_AT_ONCE), READ_AT_ONCE);
+            let read = self.storage.page(from, end.clone(), i64::try_from(count).unwrap_or(1), revision).await;
             let read = read.map_err(|error| match error {
                 StoreError::Compacted { .. } => ApiError::Expired(format!(
                     "continue: the list's revision {revision} is no longer kept; list again from the beginning"
@@ -95,7 +97,13 @@ impl Registry {
 
             for (position, item) in (0..).zip(&read.items) {
                 let keys::ParsedKey::Object(_, key) = keys::parse(&item.key) else { continue };
-                let entry = Arc::new(CachedObject::decode(kind, key, &item.value, item.revision)?);
+                key.clone_into(&mut previous);
+
+                // An unchanged object needs no second copy.
+                let entry = match self.cache.get(kind, key) {
+                    Some(cached) if cached.revision == item.revision => cached,
+                    _ => Arc::new(CachedObject::decode(kind, key, &item.value, item.revision)?),
+                };
                 if filter.matches(&entry) {
                     page.take(entry);
                 }

@@ -238,7 +238,7 @@ pub fn is_shared_by(pod: &Pod, path: &str) -> bool {
     workload::shared_paths(pod.meta(), pod).iter().any(|shared| is_within(path, shared))
 }
 
-/// Tells the scheduler, which reads no workloads, that a pod's PersistentVolumes may be the same on all nodes.
+/// Tells the scheduler and the node, which read no workloads, that a pod's files may be the same on all nodes.
 fn copy_shared_paths(pod: &mut Pod, workload: &PathWorkload) {
     let shared = &workload.shared;
     if *shared != workload::shared_paths(pod.meta(), pod) && !shared.is_empty() {
@@ -252,15 +252,12 @@ pub fn admit(pod: &mut Pod, view: &dyn ClusterView) {
         return;
     }
 
-    let has_claims = !claims::of_pod(pod).is_empty();
-    let workload = has_claims.then(|| PathWorkload::of(pod, view));
-    if let Some(workload) = &workload {
-        copy_shared_paths(pod, workload);
-    }
+    let workload = PathWorkload::of(pod, view);
+    copy_shared_paths(pod, &workload);
 
     let mut all = HostClaim::list(view, pod.namespace());
     all.retain(|own| own.claim.meta().deletion_timestamp.is_none());
-    let Some((claim, workload)) = find(pod, workload, &all, view) else { return };
+    let Some((claim, workload)) = find(pod, Some(workload), &all, view) else { return };
 
     // A Compose project may follow its anchor to another node.
     let awaits_restore = if workload.is_anchored { claim.is_locked() } else { claim.is_being_restored() };

@@ -273,7 +273,7 @@ fn add_secret_env(
         let key = if config_key(name).is_ok() { name.clone() } else { short_hash(name, 16) };
         data.insert(key.clone(), base64::encode(value.as_bytes()));
         let secret_key_ref = Some(SecretKeySelector { name: secret.clone(), key, optional: None });
-        let value_from = Some(EnvVarSource { secret_key_ref, ..EnvVarSource::default() });
+        let value_from = Some(Box::new(EnvVarSource { secret_key_ref, ..EnvVarSource::default() }));
         container.env.push(EnvVar { name: name.clone(), value: String::new(), value_from });
     }
 

@@ -195,7 +195,7 @@ pub(crate) fn add_snapshot(
     }
 
     let secret_key_ref = Some(SecretKeySelector { name: name.clone(), key: DIGEST_KEY.to_owned(), optional: None });
-    let value_from = Some(EnvVarSource { secret_key_ref, ..EnvVarSource::default() });
+    let value_from = Some(Box::new(EnvVarSource { secret_key_ref, ..EnvVarSource::default() }));
     container.env.push(EnvVar { name: variable_name(target), value: String::new(), value_from });
 
     let fields = snapshot.to_fields();

@@ -197,7 +197,7 @@ mod tests {
 
     fn field(path: &str) -> EnvVar {
         let field_ref = Some(ObjectFieldSelector { field_path: path.into(), ..ObjectFieldSelector::default() });
-        let value_from = Some(EnvVarSource { field_ref, ..EnvVarSource::default() });
+        let value_from = Some(Box::new(EnvVarSource { field_ref, ..EnvVarSource::default() }));
         EnvVar { name: "V".into(), value_from, ..EnvVar::default() }
     }
 
@@ -346,13 +346,13 @@ mod tests {
                 divisor: divisor.into(),
             };
             let value_from = EnvVarSource { resource_field_ref: Some(selector), ..EnvVarSource::default() };
-            vec![EnvVar { name: "V".into(), value_from: Some(value_from), ..EnvVar::default() }]
+            vec![EnvVar { name: "V".into(), value_from: Some(Box::new(value_from)), ..EnvVar::default() }]
         };
         assert_eq!(built(resource("limits.memory", "1Mi", ""), &[]).expect("builds"), ["V=64"]);
         assert_eq!(built(resource("limits.cpu", "1", ""), &[]).expect("builds"), ["V=2"]);
         assert!(built(resource("limits.memory", "1Mi", "other"), &[]).is_err());
 
-        let env = vec![EnvVar { name: "V".into(), value_from: Some(EnvVarSource::default()), ..EnvVar::default() }];
+        let env = vec![EnvVar { name: "V".into(), value_from: Some(Box::default()), ..EnvVar::default() }];
         assert!(built(env, &[]).expect_err("unsupported").to_string().contains("env[V].valueFrom"));
     }
 
@@ -364,7 +364,7 @@ mod tests {
         let pod_context = PodContext { volumes: [("v".to_owned(), dir.path().to_owned())].into(), ..pod_context() };
         let value = |path: &str, key: &str, optional| {
             let file = FileKeySelector { volume_name: "v".into(), path: path.into(), key: key.into(), optional };
-            let value_from = Some(EnvVarSource { file_key_ref: Some(file), ..EnvVarSource::default() });
+            let value_from = Some(Box::new(EnvVarSource { file_key_ref: Some(file), ..EnvVarSource::default() }));
             let env = vec![literal("V", "x"), EnvVar { name: "F".into(), value_from, ..EnvVar::default() }];
             let container = Container { env, ..Container::default() };
             let built = environment(&pod(), &container, &[], &pod_context);

@@ -197,7 +197,7 @@ mod tests {
     #[tokio::test]
     async fn an_input_that_arrives_during_a_failing_start_is_not_missed() {
         let source = SecretKeySelector { name: "late".into(), key: "k".into(), optional: None };
-        let value_from = Some(EnvVarSource { secret_key_ref: Some(source), ..EnvVarSource::default() });
+        let value_from = Some(Box::new(EnvVarSource { secret_key_ref: Some(source), ..EnvVarSource::default() }));
         let env = vec![EnvVar { name: "K".into(), value_from, ..EnvVar::default() }];
         let mut fixture = Fixture::new(|pod| pod.spec_mut().containers[0].env = env);
         let host = &fixture.host;
