@@ -134,6 +134,8 @@ impl KubernetesApi {
             if let Some(error) = errors.find(|error| !matches!(error, ApiError::NotFound { .. })) {
                 return Err(error.into());
             }
+            // The history would hold a second copy of what the response holds.
+            self.chain.registry.storage.compact_if_nearly_full().await;
         }
 
         self.list_response(scope, list, encoding).await

@@ -26,6 +26,12 @@ const EXHAUSTED_CHECKS: u32 = 3;
 /// Runs forever.
 pub async fn run(cache: Arc<Cache>, space: Arc<SpaceMonitor>, budget: MemoryBudget) {
     let used_bytes = || memory_limit::anonymous_bytes().unwrap_or(0);
+
+    // The first listing has read all objects.
+    if cache.wait_until_loaded().await.is_ok() && used_bytes() > budget.tight_bytes() {
+        give_back(Arc::clone(&cache)).await;
+    }
+
     let mut given_back = Instant::now();
     let mut exhausted_checks = 0_u32;
 
