@@ -44,6 +44,9 @@ impl HostClaimController {
                 }
             }
             HostClaimStep::Put(claim) => drop(write_unless_changed(registry, claim.into(), UpdateDecision::put).await?),
+            HostClaimStep::Share(pod) => {
+                drop(write_unless_changed(registry, (*pod).into(), UpdateDecision::put).await?)
+            }
             HostClaimStep::Delete(kind, key) => {
                 if let Some(entry) = registry.cache.get(kind, &key) {
                     self.chain.delete_entry(WriteRequest::by_server(Operation::Delete, kind), entry).await?;

@@ -17,8 +17,8 @@ use minipod_proto::{
 use minipod_volume_binding::{
     anchor::AUTOMATIC,
     host_claims::{
-        HostClaim, LocalVolume, PathUser, PathUsers, PathUsersRecord, PathWorkload, is_still_needed_by, referenced_by,
-        user_key, volumes_without_node,
+        HostClaim, LocalVolume, PathUser, PathUsers, PathUsersRecord, PathWorkload, SHARED_HOST_PATHS, is_shared_by,
+        is_still_needed_by, referenced_by, user_key, volumes_without_node,
     },
 };
 use serde_json::json;
@@ -34,6 +34,8 @@ pub enum HostClaimStep {
     Create(Claim),
     /// Replaces the claim, if the stored one still has this resourceVersion.
     Put(Claim),
+    /// Replaces the pod in the same way, to tell its node of paths that have become shared.
+    Share(Box<Pod>),
     /// Deletes the object with this key: a claim without users, or a pod that would wait for such a claim forever.
     Delete(Kind, String),
 }
@@ -80,12 +82,35 @@ pub fn plan(namespace: &str, pods: &[&Pod], view: &dyn ClusterView, now: Time) -
         add_user(&mut claims, key, placement, namespace, view);
     }
 
-    let mut steps: Vec<HostClaimStep> = claims.iter().filter(|own| may_change(own)).filter_map(next_step).collect();
+    let mut steps = Vec::from_iter(pods.iter().filter_map(|pod| share_paths(pod, view)));
+    steps.extend(claims.iter().filter(|own| may_change(own)).filter_map(next_step));
     let stranded = pods.iter().filter(|pod| is_stranded(pod, &stored, view));
     steps.extend(stranded.map(|pod| HostClaimStep::Delete(Kind::Pod, pod.key())));
 
     let awaits_expiry = claims.iter().flat_map(|own| own.users.values()).any(|user| user.deleted_at.is_some());
     HostClaimPlan { steps, awaits_expiry }
+}
+
+/// Admission tells only new pods. A node must know it too, or it would boot the pod without an API server while its
+/// replacement writes to the same files.
+fn share_paths(pod: &Pod, view: &dyn ClusterView) -> Option<HostClaimStep> {
+    if pod.node_name().is_none() || pod.is_terminal() {
+        return None;
+    }
+
+    let workload = PathWorkload::of(pod, view);
+    let paths = pod.spec().volumes.iter().filter_map(|volume| Some(volume.host_path.as_ref()?.path.as_str()));
+    // The annotation cannot list a path with a comma.
+    let shared = Vec::from_iter(paths.filter(|path| workload.shares(path) && !path.contains(',')));
+    if shared.iter().all(|path| is_shared_by(pod, path)) {
+        return None;
+    }
+
+    let mut next = pod.clone();
+    let known = pod.meta().annotations.get(SHARED_HOST_PATHS).map(String::as_str);
+    let listed = BTreeSet::from_iter(known.into_iter().flat_map(|known| known.split(',')).chain(shared));
+    next.meta_mut().annotations.insert(SHARED_HOST_PATHS.to_owned(), Vec::from_iter(listed).join(","));
+    (next != *pod).then(|| HostClaimStep::Share(Box::new(next)))
 }
 
 fn may_change(own: &HostClaim) -> bool {

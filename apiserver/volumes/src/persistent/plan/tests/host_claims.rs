@@ -51,6 +51,7 @@ fn write_for(step: HostClaimStep, view: &dyn ClusterView) -> PlannedWrite {
             PlannedWrite::Create(claim.into())
         }
         HostClaimStep::Put(claim) => PlannedWrite::Update(claim.into()),
+        HostClaimStep::Share(pod) => PlannedWrite::Update((*pod).into()),
         HostClaimStep::Delete(kind, key) => {
             PlannedWrite::Delete(ObjectRef::of(&view.get(kind, &key).expect("it exists")), Propagation::Background)
         }
@@ -103,6 +104,15 @@ fn one_replica_stays_until_its_owner_says_otherwise() {
         reconcile(cluster.patch("Deployment db", &patch));
         assert_eq!(next_pod_gets(&cluster).as_deref(), stays.then_some("host-paths-a"), "{patch}");
     }
+}
+
+#[test]
+fn a_running_pod_learns_that_its_path_has_become_shared() {
+    let mut cluster = database();
+    assert!(!is_shared_by(&cluster.pods()[0], "/srv/db"));
+
+    reconcile(cluster.patch("Deployment db", "metadata: {annotations: {minipod.dev/shared-host-paths: /srv}}"));
+    assert!(is_shared_by(&cluster.pods()[0], "/srv/db"));
 }
 
 #[test]
