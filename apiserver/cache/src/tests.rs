@@ -172,7 +172,7 @@ async fn a_pod_with_a_damaged_container_is_not_served() {
     value[image] = 0xff;
 
     for max_decoded in [0, 10] {
-        let mut listing = listing::ListDecoder::new(max_decoded);
+        let mut listing = listing::ListDecoder::new(Limits { decoded: max_decoded, ..Limits::default() });
         listing.add(vec![RawEvent { value: Some(value.clone().into()), ..gone(11, "a") }, put(11, "b", "n", "x")]);
         let cache = cache(Limits::default());
         cache.replace(listing.finish().await.expect("a list"), 11);
@@ -567,7 +567,7 @@ async fn a_large_list_is_indexed_and_sent_to_nodes_without_staying_decoded() {
         RawEvent { value: Some(pod.encode_inner().into()), ..gone(11, name) }
     };
     let cache = cache(Limits::default());
-    let mut listing = listing::ListDecoder::new(1);
+    let mut listing = listing::ListDecoder::new(Limits { decoded: 1, ..Limits::default() });
     listing.add(vec![item("a", "n")]);
     listing.add(vec![
         item("b", "m"),

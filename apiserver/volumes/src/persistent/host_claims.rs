@@ -45,7 +45,7 @@ impl HostClaimController {
             }
             HostClaimStep::Put(claim) => drop(write_unless_changed(registry, claim.into(), UpdateDecision::put).await?),
             HostClaimStep::Share(pod) => {
-                drop(write_unless_changed(registry, (*pod).into(), UpdateDecision::put).await?)
+                write_unless_changed(registry, (*pod).into(), UpdateDecision::put).await?;
             }
             HostClaimStep::Delete(kind, key) => {
                 if let Some(entry) = registry.cache.get(kind, &key) {
