@@ -422,6 +422,9 @@ impl HubRun {
     }
 
     fn step(&mut self) {
+        // This thread is the hub. A machine without one frees compacted versions at once.
+        self.pair.machine.shared().wake_with(std::thread::current());
+
         match self.pair.generator.rng.below(100) {
             0..45 => self.pair.change(),
             45..60 => {
