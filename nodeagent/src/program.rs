@@ -154,10 +154,8 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     tokio::select! {
         // Never returns.
         () = agent.run_sessions() => {}
-        // Never returns.
-        () = agent.keep_boot_record() => {}
-        // Never returns.
-        () = agent.run_without_server() => {}
+        // Neither returns.
+        ((), ()) = async { tokio::join!(agent.keep_boot_record(), agent.run_without_server()) } => {}
         // Returns only when the runtime shuts down.
         () = housekeeper.run() => {}
         // Maintains the images that were loaded into the cluster. Returns only when the runtime shuts down.

@@ -59,7 +59,9 @@ pub async fn boot_without_a_server(run: &mut Run) {
     assert_eq!([0, 1].map(|position| app_of(launched[position].uid())), [None, alone]);
 
     run.allow_lost_leases();
-    run.servers[1..].to_vec().into_iter().for_each(|server| run.inject(&Disruption::Kill(server)));
+    for server in run.servers.clone().into_iter().skip(1) {
+        run.inject(&Disruption::Kill(server));
+    }
     run.inject(&Disruption::PowerCut(node.clone()));
     run.repair_disks();
     run.restart(&node);
