@@ -376,7 +376,7 @@ impl World {
         settings.random_elections = false;
         settings.snapshot_entries = 20;
         settings.keep_bytes = 2_000;
-        let recovered_bytes = if nonce % 2 == 0 { 64 } else { usize::MAX };
+        let recovered_bytes = if nonce.is_multiple_of(2) { 64 } else { usize::MAX };
         settings.wal = Options { segment_len: 4_096, nonce_seed: nonce, recovered_bytes, ..Options::default() };
         settings.injected_bug = injected_bug;
 

@@ -45,7 +45,7 @@ mod tests {
     #[test]
     fn the_fields_are_those_of_the_api() {
         let document = Document { kind: "Service".into(), content: "{}".into(), ..Document::default() };
-        let object = v1::Object { kind: Some(Kind::Document(document.into())) };
+        let object = v1::Object { kind: Some(Kind::Document(document)) };
 
         let update = UpdateRequest { object: Some(object.clone()), dry_run: true };
         let many = CreateManyRequest { objects: vec![Pod::default().into(), object], dry_run: true };
