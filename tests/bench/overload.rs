@@ -28,7 +28,8 @@ pub async fn run() -> Result<(), String> {
     }
 
     let server = LimitedServer::start(LARGE_MIB).await;
-    let (heavy, other) = (server.client_of("heavy"), server.client());
+    let heavy = server.client_of("heavy");
+    let other = server.client();
     for number in 0..DEFINITION_COUNT {
         status(&heavy, "POST", DEFINITIONS, JSON, &large_definition(number)).await;
     }
@@ -40,7 +41,9 @@ pub async fn run() -> Result<(), String> {
         ("lists", "GET", DEFINITIONS.to_owned(), String::new(), 12),
     ] {
         let requests = Vec::from_iter((0..count).map(|_| {
-            let (heavy, path, body) = (heavy.clone(), path.clone(), body.clone());
+            let heavy = heavy.clone();
+            let path = path.clone();
+            let body = body.clone();
             tokio::spawn(async move { status(&heavy, method, &path, JSON, &body).await })
         }));
 

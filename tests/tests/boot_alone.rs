@@ -71,7 +71,8 @@ async fn two_nodes_boot_with_their_names_policies_and_sites_and_minictl_shows_th
     let shell = Shell::new(&cluster);
     let slot = cluster.local.names();
     let on = |node: usize| format!("MINIPOD_RUN_DIR={} minictl", slot.node_run_dir(node).display());
-    let (on_a, on_b) = (on(0), on(1));
+    let on_a = on(0);
+    let on_b = on(1);
     let fetch = format!("curl -fsSk -m 3 --resolve site.test:443:{} https://site.test/", slot.node_ip(0));
 
     shell.save("example.yaml", &example("power-cut.yaml"));

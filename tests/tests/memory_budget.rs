@@ -66,7 +66,8 @@ async fn all_can_be_deleted_after_the_memory_was_halved() {
     Fill::LargeObjects.run(&server).await;
     server.restart_with(128).await;
 
-    let (client, path) = (server.client(), format!("{MAPS}/held"));
+    let client = server.client();
+    let path = format!("{MAPS}/held");
     let patch = async |patch| status(&client, "PATCH", &path, "application/merge-patch+json", patch).await;
     assert_eq!(patch(r#"{"metadata": {"labels": {"a": "b"}}}"#).await, 200);
     assert_eq!(status(&client, "DELETE", &path, JSON, "").await, 200);
@@ -148,8 +149,10 @@ async fn a_schema_document_is_sent_again_only_after_its_kinds_have_changed() {
         status(&client.clone().with_header("if-none-match", tag), "GET", path, JSON, "").await
     };
 
-    let (all, apps) = ("/openapi/v2", "/openapi/v3/apis/apps/v1");
-    let (all_tag, apps_tag) = (tag_of(all).await, tag_of(apps).await);
+    let all = "/openapi/v2";
+    let apps = "/openapi/v3/apis/apps/v1";
+    let all_tag = tag_of(all).await;
+    let apps_tag = tag_of(apps).await;
     assert_eq!(again(all, &all_tag).await, 304);
 
     assert_eq!(status(&client, "POST", DEFINITIONS, JSON, &large_definition(1)).await, 201);

@@ -61,6 +61,10 @@ impl SchemaDocument {
         !matches!(self, SchemaDocument::V3(path) if prefix(api_version) != *path)
     }
 
+    fn includes(&self, custom: &CustomVersion) -> bool {
+        self.describes(&custom.version().api_version)
+    }
+
     fn built_in_kinds(&self) -> Vec<KindDescription<'static>> {
         match self {
             SchemaDocument::V3(_) => built_in_kinds().filter(|kind| self.describes(kind.api_version)).collect(),
@@ -69,7 +73,7 @@ impl SchemaDocument {
     }
 
     fn is_empty(&self, served: &[CustomVersion]) -> bool {
-        self.built_in_kinds().is_empty() && !served.iter().any(|one| self.describes(&one.version().api_version))
+        self.built_in_kinds().is_empty() && !served.iter().any(|custom| self.includes(custom))
     }
 
     /// Builds it from its built-in kinds and these custom ones.
@@ -156,8 +160,8 @@ impl KubernetesApi {
         let media_type =
             if document == SchemaDocument::V2Protobuf { "application/octet-stream" } else { response::JSON };
         let has = |name, wanted: &str| {
-            let all = headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-            all.split(',').any(|one| one.trim() == wanted)
+            let listed = headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+            listed.split(',').any(|value| value.trim() == wanted)
         };
 
         let tag = self.entity_tag(&document, &served);
@@ -181,10 +185,10 @@ impl KubernetesApi {
         let mut hasher = DefaultHasher::new();
         (version::full(), document).hash(&mut hasher);
 
-        for one in served.iter().filter(|one| document.describes(&one.version().api_version)) {
-            let stored = self.chain.registry.cache.get(Kind::CustomResourceDefinition, &one.name());
+        for custom in served.iter().filter(|custom| document.includes(custom)) {
+            let stored = self.chain.registry.cache.get(Kind::CustomResourceDefinition, &custom.name());
             let content = stored.as_ref().map(|stored| (&stored.summary.uid, stored.summary.generation));
-            (content, &one.version().api_version, one.definition.kind()).hash(&mut hasher);
+            (content, &custom.version().api_version, custom.definition.kind()).hash(&mut hasher);
         }
         format!("W/\"{:016x}\"", hasher.finish())
     }
@@ -210,7 +214,7 @@ impl KubernetesApi {
             }
 
             lock(&self.schemas.built).retain(|other, _| *other != document && !other.is_empty(&served));
-            served.retain(|one| document.describes(&one.version().api_version));
+            served.retain(|custom| document.includes(custom));
             let mut out = io::BufWriter::new(GzEncoder::new(Vec::new(), Compression::fast()));
             document.write(&mut out, &served, &self.chain.extensions)?;
             let built = Bytes::from(out.into_inner()?.finish()?.into_boxed_slice());

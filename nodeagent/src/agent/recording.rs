@@ -85,14 +85,17 @@ impl Agent {
     /// Returns the number of bytes that it has written.
     async fn save_boot_record(&self, verifies: bool) -> Result<usize, String> {
         let is_known = self.host.states.has_snapshot() && self.host.sources.is_settled();
-        let scope = match self.host.services.labels() {
-            _ if self.recorder.is_disowned() => RecordScope::Off,
-            _ if !is_known || self.recorder.is_frozen.load(Ordering::Relaxed) => return Ok(0),
-            labels => RecordScope::of(&labels),
+        let scope = if self.recorder.is_disowned() {
+            RecordScope::Off
+        } else if is_known && !self.recorder.is_frozen.load(Ordering::Relaxed) {
+            RecordScope::of(&self.host.services.labels())
+        } else {
+            return Ok(0);
         };
 
         let record = Arc::clone(&self.recorder.record);
-        let (pods, sources) = (Arc::clone(&self.pods), Arc::clone(&self.host.sources));
+        let pods = Arc::clone(&self.pods);
+        let sources = Arc::clone(&self.host.sources);
         let routes = lock(&self.recorder.routes).clone();
         let gateway = self.gateway.whole_table();
         let save = move || {

@@ -97,7 +97,8 @@ impl Fill {
             Fill::ManyValues => many_values(client).await,
             Fill::ConcurrentBodies => {
                 let users = Vec::from_iter((0..8).map(|number| server.client_of(&format!("user-{number}"))));
-                let (path, body) = (&format!("{MAPS}?dryRun=All"), &map("dry", large));
+                let path = &format!("{MAPS}?dryRun=All");
+                let body = &map("dry", large);
                 until_full(0..600, 300, |number| status(&users[number % users.len()], "POST", path, JSON, body)).await
             }
             Fill::StalledWatches => {
@@ -185,7 +186,8 @@ async fn until_full<F: Future<Output = u16>>(
 
 async fn replace_large_map(client: &RestClient, times: usize) -> Statuses {
     post(client, MAPS, map("large", "")).await;
-    let (path, large) = (&format!("{MAPS}/large"), &noise(LARGE_BYTES));
+    let path = &format!("{MAPS}/large");
+    let large = &noise(LARGE_BYTES);
     let replace = async |number| status(client, "PUT", path, JSON, &map("large", &format!("{number}{large}"))).await;
     until_full(0..times, 1, replace).await
 }

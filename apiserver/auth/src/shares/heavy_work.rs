@@ -102,7 +102,8 @@ mod tests {
         let gate = Arc::new(Mutex::new(gate));
 
         let request = |user: &'static str| {
-            let (order, gate) = (Arc::clone(&order), Arc::clone(&gate));
+            let order = Arc::clone(&order);
+            let gate = Arc::clone(&gate);
             work.run(user, 2 << 20, async move {
                 lock(&gate).recv().expect_err("it opens by closing");
                 lock(&order).push(user);

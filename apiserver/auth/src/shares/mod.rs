@@ -154,7 +154,8 @@ impl Shares {
     }
 
     fn check_values(&self, text: &[u8]) -> Result<(), String> {
-        let (found, max_values) = (values::count(text), self.limits.work_bytes / values::VALUE_BYTES);
+        let found = values::count(text);
+        let max_values = self.limits.work_bytes / values::VALUE_BYTES;
         if found <= max_values {
             return Ok(());
         }

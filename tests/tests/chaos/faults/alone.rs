@@ -25,12 +25,12 @@ pub async fn boot_without_a_server(run: &mut Run) {
     for name in ["deleted", "changed", "damaged"] {
         launched.push(run.launch(&Template::new(name).bound_to(&node)).await);
     }
-    let keeper = run.pod(&pods::pinned_pod_of(&node)).await;
+    let pinned_pod = run.pod(&pods::pinned_pod_of(&node)).await;
     let file_of = |run: &Run, uid: &str| record_dir(&run.cluster, index).join(format!("pod_{uid}"));
     wait::until_true("the boot record", || {
         let has =
             |uid| fs::read(file_of(run, uid)).is_ok_and(|file| String::from_utf8_lossy(&file).contains("Running"));
-        launched.iter().chain([&keeper]).all(|pod| has(pod.uid()))
+        launched.iter().chain([&pinned_pod]).all(|pod| has(pod.uid()))
     })
     .await;
     // The record's directory is synced after its files.
@@ -48,7 +48,7 @@ pub async fn boot_without_a_server(run: &mut Run) {
     run.restart(&node);
 
     let app_of = |uid: &str| kernel::containers(uid).get("app").map(|app| app.pid);
-    let started = [&keeper, &launched[0], &launched[1]];
+    let started = [&pinned_pod, &launched[0], &launched[1]];
     wait::until_true("the pods to start alone", || started.iter().all(|pod| app_of(pod.uid()).is_some())).await;
     let status = wait::blocking("the node's status", || local_status(&run.cluster, index));
     assert!(status.notes.iter().any(|note| note.contains(launched[2].uid())), "{status:?}");
